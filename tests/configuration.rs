@@ -1,19 +1,23 @@
-//! Holds `docs/configuration.md` against the parser's source, upstream's keys and `nats-server -t`.
+//! Generates the tables of `docs/configuration.md` from `config::schema`, and holds the schema
+//! against upstream's keys and `nats-server -t`.
 //!
-//! A link in the column "type" names the table of a nested block, and its text says how the block
-//! nests. The tables that no such link names make up the top level.
+//! `UPDATE_DOCS=1 cargo test --test configuration` rewrites the tables, and leaves the prose. A new
+//! block needs its heading on the page, and below it a line `| key |` where the table belongs.
 
 // The tests stand outside the server: they drive processes and files of their own.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
 
+use nats_server::config::schema::{Mark, PublishRate, Reloads, Row, TOP_LEVEL, Table, Type};
+use nats_server::model::Rate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
-const ONLY_HERE: &str = "**Only here.**";
-const NOT_SUPPORTED: &str = "**Not supported.**";
+const PAGE: &str = "docs/configuration.md";
+const TABLE_HEAD: &str =
+    "| key | type | default | reloads | meaning |\n| --- | --- | --- | --- | --- |\n";
 const IGNORES_UNKNOWN: &str = "Unknown keys in this block are ignored.";
 
 /// The parser's wordings for a key that it does not know.
@@ -24,31 +28,44 @@ const WRONG_TYPE: [&str; 4] =
     ["interface conversion", "unsupported type", "wrong type", "parseable"];
 
 #[test]
-fn every_key_of_the_parser_is_on_the_page() {
-    let page = Page::read();
-    let mut problems = Vec::new();
-    let mut found = 0;
-    for (file, source) in parser_sources() {
-        for keys in key_groups(&source) {
-            found += keys.len();
-            let lacking = |table: &Table| -> Vec<&str> {
-                keys.iter().copied().filter(|key| table.row(key).is_none()).collect()
-            };
-            let fewest = page.tables.values().map(lacking).min_by_key(Vec::len).unwrap();
-            if !fewest.is_empty() {
-                problems
-                    .push(format!("{}: the table for {keys:?} lacks {fewest:?}", file.display()));
-            }
-        }
+fn the_page_has_the_tables_of_the_schema() {
+    let page = read(PAGE);
+    let generated = with_generated_tables(&page);
+    if generated == page {
+        return;
     }
-    assert!(found > 450, "only {found} keys: does the parser still match on them?");
-    report(&problems);
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        // Other tests read the page meanwhile.
+        let draft = root().join(PAGE).with_extension("new");
+        fs::write(&draft, generated).unwrap();
+        return fs::rename(draft, root().join(PAGE)).unwrap();
+    }
+    let (is, wanted) =
+        page.lines().zip(generated.lines()).find(|(a, b)| a != b).unwrap_or_default();
+    panic!(
+        "{PAGE} differs from src/config/schema/.\n  page: {is}\nschema: {wanted}\n\
+         Rewrite its tables with `UPDATE_DOCS=1 cargo test --test configuration`."
+    );
+}
+
+/// Within one enum the compiler finds a repeated name, but the top level has several.
+#[test]
+fn no_name_is_in_two_sections_of_the_top_level() {
+    let mut seen = BTreeSet::new();
+    for name in TOP_LEVEL.iter().flat_map(|table| table.rows).flat_map(|row| row.names) {
+        assert!(seen.insert(name), "{name}");
+    }
 }
 
 #[test]
-fn every_key_of_upstream_is_on_the_page() {
-    let page = Page::read();
-    let places: BTreeMap<_, _> = page.places().into_iter().collect();
+fn publish_rate_has_the_keys_of_a_rate() {
+    let names: Vec<_> = PublishRate::ALL.iter().flat_map(|key| key.names()).copied().collect();
+    assert_eq!(names, Rate::KEYS);
+}
+
+#[test]
+fn every_key_of_upstream_has_a_row() {
+    let places = places();
     let mut problems = Vec::new();
     for columns in tsv("conformance/upstream/config_keys.tsv") {
         let path = match columns[0].as_str() {
@@ -58,9 +75,9 @@ fn every_key_of_upstream_is_on_the_page() {
         };
         let aliases = columns[2].split(',').filter(|alias| !alias.is_empty());
         for name in aliases.chain([columns[1].as_str()]) {
-            match places.get(&path).and_then(|table| table.row(name)) {
+            match rows_at(&places, &path).find(|row| row.names.contains(&name)) {
                 None => problems.push(format!("{path}: {name} is missing")),
-                Some(row) if row.meaning.starts_with(ONLY_HERE) => {
+                Some(row) if row.marks.contains(&Mark::OnlyHere) => {
                     problems.push(format!("{path}: upstream has {name} too"));
                 }
                 Some(_) => {}
@@ -72,37 +89,38 @@ fn every_key_of_upstream_is_on_the_page() {
 
 #[test]
 fn unsupported_keys_are_marked() {
-    let page = Page::read();
+    let places = places();
     for columns in tsv("conformance/unsupported_keys.tsv") {
         let (block, pattern) = (&columns[0], &columns[1]);
-        let fits = |name: &String| match pattern.strip_suffix('*') {
+        let fits = |name: &&str| match pattern.strip_suffix('*') {
             Some(start) => name.starts_with(start),
             None => name == pattern,
         };
-        let rows = page.tables[block].rows.iter().filter(|row| row.names.iter().any(fits));
-        let marks: Vec<_> = rows.map(|row| row.meaning.starts_with(NOT_SUPPORTED)).collect();
+        let rows = rows_at(&places, block).filter(|row| row.names.iter().any(fits));
+        let marks: Vec<_> = rows.map(|row| row.marks.contains(&Mark::NotSupported)).collect();
         assert!(!marks.is_empty() && !marks.contains(&false), "{block}: {pattern}");
     }
 }
 
 /// A key alone is often incomplete, so only errors about the key or its type count.
 #[test]
-fn the_server_accepts_every_key_of_the_page() {
-    let page = Page::read();
+fn the_server_accepts_every_key_with_its_type() {
+    let page = read(PAGE);
     let mut problems = Vec::new();
     let mut seen = BTreeSet::new();
-    for (path, table) in page.places() {
+    for (path, table) in places() {
         // Without this, an earlier error could hide what the server says about the keys.
         let notices = says(&check(&path, "no_such_key: x"), &UNKNOWN);
-        if notices == table.ignores_unknown {
+        if notices == page.contains(&format!("### {}\n\n{IGNORES_UNKNOWN}", table.heading)) {
             problems.push(format!("{path}: is an unknown key an error? {notices}"));
         }
         // One function reads a block wherever it stands, so one key is enough in further places.
-        let rows = if seen.insert(&table.anchor) { &table.rows[..] } else { &table.rows[..1] };
+        let rows = if seen.insert(table.heading) { table.rows } else { &table.rows[..1] };
         for row in rows {
-            for name in &row.names {
-                let answer = check(&path, &format!("{name}: {}", row.sample()));
-                let wrong_type = says(&answer, &WRONG_TYPE) && !row.is_always_refused();
+            let is_always_refused = row.meaning.contains("always an error");
+            for name in row.names {
+                let answer = check(&path, &format!("{name}: {}", sample(row.types[0])));
+                let wrong_type = says(&answer, &WRONG_TYPE) && !is_always_refused;
                 if says(&answer, &UNKNOWN) || wrong_type {
                     problems.push(format!("{path}: {name}: {}", answer.trim_end()));
                 }
@@ -112,134 +130,128 @@ fn the_server_accepts_every_key_of_the_page() {
     report(&problems);
 }
 
-/// In a block that ignores unknown keys, `-t` cannot tell that a key is gone.
-#[test]
-fn the_parser_names_every_key_of_the_page() {
-    let source: String = parser_sources().into_iter().map(|(_, source)| source).collect();
-    let page = Page::read();
-    let names = page.tables.values().flat_map(|table| &table.rows).flat_map(|row| &row.names);
-    let gone: Vec<_> = names.filter(|name| !source.contains(&format!("\"{name}\""))).collect();
-    assert!(gone.is_empty(), "{gone:?}");
-}
-
 #[test]
 fn the_example_is_valid() {
-    let page = read("docs/configuration.md");
+    let page = read(PAGE);
     let example = page.split("```").nth(1).unwrap().strip_prefix("text").unwrap();
     let answer = check("", example);
     assert!(answer.contains(" is valid"), "{answer}");
 }
 
-/// The tables of keys by the anchor of their heading. The top level has the empty anchor.
-struct Page {
-    tables: BTreeMap<String, Table>,
-}
-
-#[derive(Default)]
-struct Table {
-    anchor: String,
-    ignores_unknown: bool,
-    rows: Vec<Row>,
-}
-
-struct Row {
-    /// The key, then its aliases.
-    names: Vec<String>,
-    kind: String,
-    meaning: String,
-}
-
-impl Page {
-    fn read() -> Self {
-        let mut tables = Vec::new();
-        for section in read("docs/configuration.md").split("\n### ").skip(1) {
-            let heading = section.lines().next().unwrap();
-            tables.push(Table {
-                anchor: heading.to_lowercase().replace(' ', "-"),
-                ignores_unknown: section.contains(IGNORES_UNKNOWN),
-                rows: section
-                    .lines()
-                    .filter(|line| line.starts_with("| `"))
-                    .map(Row::read)
-                    .collect(),
-            });
-        }
-        let rows = tables.iter().flat_map(|table| &table.rows);
-        let nested: BTreeSet<_> = rows.filter_map(|row| Some(row.link()?.1.to_owned())).collect();
-        let mut page = Self { tables: BTreeMap::new() };
-        for table in tables {
-            if nested.contains(&table.anchor) {
-                let twice = page.tables.insert(table.anchor.clone(), table);
-                assert!(twice.is_none(), "two tables have the same heading");
-            } else {
-                page.tables.entry(String::new()).or_default().rows.extend(table.rows);
+/// Every place where a block can stand, such as `accounts.A.users[]`, with its table. The sections
+/// of the top level have the empty path.
+fn places() -> Vec<(String, &'static Table)> {
+    let mut places = Vec::new();
+    let mut open: Vec<_> = TOP_LEVEL.iter().map(|&table| (String::new(), table)).collect();
+    while let Some((path, table)) = open.pop() {
+        for row in table.rows {
+            let dot = if path.is_empty() { "" } else { "." };
+            for (suffix, inner) in row.types.iter().copied().filter_map(nested) {
+                open.push((format!("{path}{dot}{}{suffix}", row.names[0]), inner));
             }
         }
-        page
+        places.push((path, table));
     }
+    places
+}
 
-    /// Every place where a block can stand, such as `accounts.A.users[]`, with its table.
-    fn places(&self) -> Vec<(String, &Table)> {
-        let mut places = Vec::new();
-        let mut open = vec![(String::new(), "")];
-        while let Some((path, anchor)) = open.pop() {
-            let table = self.tables.get(anchor).unwrap_or_else(|| panic!("no table #{anchor}"));
-            for row in &table.rows {
-                let Some((nesting, anchor)) = row.link() else { continue };
-                let suffix = match nesting {
-                    "block" => "",
-                    "list of blocks" => "[]",
-                    "blocks by name" => ".A",
-                    "lists by subject" => ".A[]",
-                    _ => panic!("unknown nesting: {nesting}"),
-                };
-                let dot = if path.is_empty() { "" } else { "." };
-                open.push((format!("{path}{dot}{}{suffix}", row.names[0]), anchor));
-            }
-            places.push((path, table));
+fn rows_at(places: &[(String, &'static Table)], path: &str) -> impl Iterator<Item = &'static Row> {
+    places.iter().filter(move |(place, _)| place == path).flat_map(|(_, table)| table.rows)
+}
+
+/// The table of the blocks in such a value, and the path from the key to one of them.
+fn nested(value: Type) -> Option<(&'static str, &'static Table)> {
+    match value {
+        Type::Block(table) => Some(("", table)),
+        Type::ListOfBlocks(table) => Some(("[]", table)),
+        Type::BlocksByName(table) => Some((".A", table)),
+        Type::ListsBySubject(table) => Some((".A[]", table)),
+        _ => None,
+    }
+}
+
+/// The page, with each table of keys replaced by the schema's table for the heading above it.
+fn with_generated_tables(page: &str) -> String {
+    let mut left: BTreeMap<_, _> =
+        places().into_iter().map(|(_, table)| (table.heading, table)).collect();
+    let mut generated = String::new();
+    let mut heading = "";
+    let mut lines = page.split_inclusive('\n').peekable();
+    while let Some(line) = lines.next() {
+        heading = line.strip_prefix("### ").map_or(heading, str::trim_end);
+        if !line.starts_with("| key |") {
+            generated.push_str(line);
+            continue;
         }
-        places
-    }
-}
-
-impl Table {
-    fn row(&self, name: &str) -> Option<&Row> {
-        self.rows.iter().find(|row| row.names.iter().any(|own| own == name))
-    }
-}
-
-impl Row {
-    fn read(line: &str) -> Self {
-        let cells: Vec<_> = line.split('|').map(str::trim).collect();
-        let ["", names, kind, _default, "yes" | "no" | "partly", meaning, ""] = cells[..] else {
-            panic!("not a row of keys: {line}");
+        let Some(table) = left.remove(heading) else {
+            panic!("{PAGE}: the table under {heading:?} is repeated, or no row leads to it");
         };
-        let names = names.split(", ").map(|name| name.trim_matches('`').to_owned()).collect();
-        Self { names, kind: kind.to_owned(), meaning: meaning.to_owned() }
+        generated.push_str(TABLE_HEAD);
+        generated.extend(table.rows.iter().map(row_line));
+        while lines.next_if(|line| line.starts_with('|')).is_some() {}
     }
+    assert!(left.is_empty(), "{PAGE} needs a heading and a line `| key |` for {:?}", left.keys());
+    generated
+}
 
-    /// The text and the anchor of the link in its type.
-    fn link(&self) -> Option<(&str, &str)> {
-        self.kind.split_once('[')?.1.strip_suffix(')')?.split_once("](#")
+fn row_line(row: &Row) -> String {
+    let names: Vec<_> = row.names.iter().map(|name| format!("`{name}`")).collect();
+    let types: Vec<_> = row.types.iter().copied().map(type_text).collect();
+    let reloads = match row.reloads {
+        Reloads::Yes => "yes",
+        Reloads::No => "no",
+        Reloads::Partly => "partly",
+    };
+    let marks = row.marks.iter().map(|mark| match mark {
+        Mark::OnlyHere => "**Only here.** ",
+        Mark::NotSupported => "**Not supported.** ",
+    });
+    let meaning: String = marks.chain([row.meaning]).collect();
+    let cells = [&*names.join(", "), &types.join(" or "), row.default, reloads, &meaning];
+    let cells = cells.map(|cell| if cell.is_empty() { " |".into() } else { format!(" {cell} |") });
+    format!("|{}\n", cells.concat())
+}
+
+/// The type's name, as a link if it has a table.
+fn type_text(value: Type) -> String {
+    let name = match value {
+        Type::Bool => "bool",
+        Type::Number => "number",
+        Type::Size => "size",
+        Type::Duration => "duration",
+        Type::Seconds => "seconds",
+        Type::Address => "address",
+        Type::String => "string",
+        Type::Path => "path",
+        Type::Strings => "strings",
+        Type::List => "list",
+        Type::Map => "map",
+        Type::Block(_) | Type::PartialBlock => "block",
+        Type::ListOfBlocks(_) => "list of blocks",
+        Type::BlocksByName(_) => "blocks by name",
+        Type::ListsBySubject(_) => "lists by subject",
+    };
+    match nested(value) {
+        Some((_, table)) => format!("[{name}](#{})", table.heading.replace(' ', "-")),
+        None => name.to_owned(),
     }
+}
 
-    /// A value of the first type that the row names.
-    fn sample(&self) -> &'static str {
-        match self.kind.trim_start_matches('[').split([' ', ']']).next().unwrap() {
-            "bool" => "true",
-            "number" | "address" => "100",
-            "size" => "1MB",
-            "duration" => "\"40s\"",
-            "seconds" => "0.5",
-            "string" | "strings" | "path" => "\"x\"",
-            "list" => "[]",
-            "block" | "blocks" | "lists" | "map" => "{}",
-            _ => panic!("unknown type: {}", self.kind),
-        }
-    }
-
-    fn is_always_refused(&self) -> bool {
-        self.meaning.contains("always an error")
+/// A value of this type.
+fn sample(value: Type) -> &'static str {
+    match value {
+        Type::Bool => "true",
+        Type::Number | Type::Address => "100",
+        Type::Size => "1MB",
+        Type::Duration => "\"40s\"",
+        Type::Seconds => "0.5",
+        Type::String | Type::Strings | Type::Path => "\"x\"",
+        Type::List | Type::ListOfBlocks(_) => "[]",
+        Type::Map
+        | Type::Block(_)
+        | Type::PartialBlock
+        | Type::BlocksByName(_)
+        | Type::ListsBySubject(_) => "{}",
     }
 }
 
@@ -264,57 +276,6 @@ fn check(path: &str, entry: &str) -> String {
 fn says(answer: &str, wordings: &[&str]) -> bool {
     let answer = answer.to_lowercase();
     wordings.iter().any(|wording| answer.contains(wording))
-}
-
-/// The files that read keys, without their tests.
-fn parser_sources() -> Vec<(PathBuf, String)> {
-    let mut open = vec![root().join("src/config"), root().join("src/model/rate.rs")];
-    let mut sources = Vec::new();
-    while let Some(path) = open.pop() {
-        let name = path.file_name().unwrap().to_str().unwrap();
-        if path.is_dir() {
-            open.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
-        } else if path.extension().is_some_and(|end| end == "rs") && !name.ends_with("tests.rs") {
-            let text = fs::read_to_string(&path).unwrap();
-            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap().to_owned();
-            sources.push((path, code));
-        }
-    }
-    sources
-}
-
-/// The keys that `source` reads, in groups that belong to one block: the arms of each `match` on a
-/// key, the keys that the file looks up by name, and the feature flags.
-fn key_groups(source: &str) -> Vec<Vec<&str>> {
-    let on_key = [".key().as_str()", "match key", "match entry.name", "slot = match name"];
-    let indent = |line: &str| line.len() - line.trim_start().len();
-    let lines: Vec<_> = source.lines().collect();
-    let mut groups = Vec::new();
-    for (at, line) in lines.iter().enumerate() {
-        let Some(head) = line.strip_suffix(" {") else { continue };
-        let on_copy = at > 0 && lines[at - 1].ends_with(" = entry.key();");
-        if on_copy || on_key.iter().any(|end| head.ends_with(end)) {
-            let body = lines[at + 1..].iter().filter(|inner| !inner.is_empty());
-            let body = body.take_while(|inner| indent(inner) > indent(line));
-            let arms = body.filter(|inner| indent(inner) == indent(line) + 4);
-            let arms = arms.filter(|arm| arm.trim_start().starts_with(['"', '|']));
-            groups.push(arms.flat_map(|arm| words(arm.split("=>").next().unwrap())).collect());
-        }
-    }
-    let first_arguments = |call: &str| {
-        let calls = source.match_indices(call);
-        calls.filter_map(|(at, _)| words(&source[at..]).next()).collect::<Vec<_>>()
-    };
-    groups.push([" find(\"", " text(\"", " flag(\"", " duration(\""].map(first_arguments).concat());
-    if source.contains("const FLAGS: [(&str, bool)") {
-        groups.push(words(source).collect());
-    }
-    groups
-}
-
-/// The string literals in `code`.
-fn words(code: &str) -> impl Iterator<Item = &str> {
-    code.split('"').skip(1).step_by(2)
 }
 
 /// The rows of a file of tab-separated values, without its head.

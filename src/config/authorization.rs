@@ -6,6 +6,7 @@ use super::operator::AuthCallout;
 use super::options::Options;
 use super::publish_rate;
 use super::read::{ConfigError, Cx, Item, entries, secs};
+use super::schema;
 use crate::auth::permissions::{Queues, split_entry};
 use crate::auth::users::{NkeyUser, Permissions, ResponsePermission, SubjectPermission, User};
 use crate::base::duration::GoDuration;
@@ -120,31 +121,33 @@ pub(super) fn names(options: &Options) -> BTreeSet<String> {
 
 /// Reads a block with users, for clients, routes and gateways. Go: parseAuthorization.
 pub(super) fn block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, ConfigError> {
+    use schema::Authorization as Key;
     let map = readable(item, cx)?;
     let mut auth = Authorization::default();
     for entry in entries(map) {
-        let credentials = ["user", "username", "pass", "password", "token"];
-        auth.has_credentials |= credentials.contains(&entry.key().as_str());
-        match common(entry, item, "authorization config", &mut auth, cx)? {
-            true => {}
-            false => match entry.key().as_str() {
-                "token" => auth.token = readable_as(cx.secret(entry), item, cx)?,
-                "users" => {
-                    if let Some((nkeys, users)) = cx.check_with(|cx| users(entry, cx)) {
-                        auth.users = Some(users);
-                        auth.nkeys = nkeys;
-                    }
+        let key = Key::find(&entry.key());
+        auth.has_credentials |= matches!(key, Some(Key::User | Key::Password | Key::Token));
+        match key {
+            Some(Key::User) => auth.user = readable_as(entry.text(), item, cx)?,
+            Some(Key::Password) => auth.pass = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::Token) => auth.token = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::Users) => {
+                if let Some((nkeys, users)) = cx.check_with(|cx| users(entry, cx)) {
+                    auth.users = Some(users);
+                    auth.nkeys = nkeys;
                 }
-                "default_permission" | "default_permissions" | "permissions" => {
-                    if let Some(permissions) = cx.check_with(|cx| permissions(entry, cx)) {
-                        auth.default_permissions = Some(Arc::new(permissions));
-                    }
+            }
+            Some(Key::DefaultPermissions) => {
+                if let Some(permissions) = cx.check_with(|cx| permissions(entry, cx)) {
+                    auth.default_permissions = Some(Arc::new(permissions));
                 }
-                "auth_callout" | "auth_hook" => {
-                    auth.callout = cx.check_with(|cx| callout(entry, cx));
-                }
-                _ => cx.unknown(entry),
-            },
+            }
+            Some(Key::Timeout) => auth.timeout = timeout(entry, "authorization config", cx)?,
+            Some(Key::ProxyRequired) => {
+                auth.proxy_required = readable_as(entry.boolean(), item, cx)?;
+            }
+            Some(Key::AuthCallout) => auth.callout = cx.check_with(|cx| callout(entry, cx)),
+            None => cx.unknown(entry),
         }
         auth.apply_defaults();
     }
@@ -153,23 +156,29 @@ pub(super) fn block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, Co
 
 /// Reads a block with users and accounts, for leaf nodes. Go: parseLeafAuthorization.
 pub(super) fn leaf_block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, ConfigError> {
+    use schema::LeafAuthorization as Key;
     let map = readable(item, cx)?;
     let mut auth = Authorization::default();
     for entry in entries(map) {
-        match common(entry, item, "leafnode authorization config", &mut auth, cx)? {
-            true => {}
-            false => match entry.key().as_str() {
-                "nkey" => {
-                    auth.nkey = readable_as(entry.text(), item, cx)?;
-                    if !keys::is_public(Role::User, &auth.nkey) {
-                        let message = "Not a valid public nkey for leafnode authorization";
-                        cx.error(entry.error(message));
-                    }
+        match Key::find(&entry.key()) {
+            Some(Key::User) => auth.user = readable_as(entry.text(), item, cx)?,
+            Some(Key::Password) => auth.pass = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::Nkey) => {
+                auth.nkey = readable_as(entry.text(), item, cx)?;
+                if !keys::is_public(Role::User, &auth.nkey) {
+                    let message = "Not a valid public nkey for leafnode authorization";
+                    cx.error(entry.error(message));
                 }
-                "users" => auth.users = cx.check_with(|cx| leaf_users(entry, cx)),
-                "account" => auth.account = readable_as(entry.text(), item, cx)?,
-                _ => cx.unknown(entry),
-            },
+            }
+            Some(Key::Account) => auth.account = readable_as(entry.text(), item, cx)?,
+            Some(Key::Users) => auth.users = cx.check_with(|cx| leaf_users(entry, cx)),
+            Some(Key::Timeout) => {
+                auth.timeout = timeout(entry, "leafnode authorization config", cx)?;
+            }
+            Some(Key::ProxyRequired) => {
+                auth.proxy_required = readable_as(entry.boolean(), item, cx)?;
+            }
+            None => cx.unknown(entry),
         }
     }
     Ok(auth)
@@ -177,21 +186,22 @@ pub(super) fn leaf_block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorizatio
 
 /// Reads a block with one user or a token, for WebSocket and MQTT. Go: parseSimpleAuth.
 pub(super) fn simple_block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, ConfigError> {
+    use schema::ListenerAuthorization as Key;
     let map = readable(item, cx)?;
     let mut auth = Authorization::default();
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "user" | "username" => auth.user = readable_as(entry.text(), item, cx)?,
-            "pass" | "password" => auth.pass = readable_as(cx.secret(entry), item, cx)?,
-            "token" => auth.token = readable_as(cx.secret(entry), item, cx)?,
-            "timeout" => {
+        match Key::find(&entry.key()) {
+            Some(Key::User) => auth.user = readable_as(entry.text(), item, cx)?,
+            Some(Key::Password) => auth.pass = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::Token) => auth.token = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::Timeout) => {
                 auth.timeout = match entry.kind() {
                     ValueKind::Integer(n) => secs(*n as f64),
                     ValueKind::Float(x) => secs(*x),
                     _ => Duration::from_secs(1),
                 }
             }
-            _ => cx.unknown(entry),
+            None => cx.unknown(entry),
         }
     }
     Ok(auth)
@@ -215,37 +225,18 @@ fn readable_as<T>(
     })
 }
 
-/// Reads a key that all blocks with users share; returns `false` for other keys.
-fn common(
-    entry: Item<'_>,
-    item: Item<'_>,
-    what: &str,
-    auth: &mut Authorization,
-    cx: &mut Cx<'_>,
-) -> Result<bool, ConfigError> {
-    match entry.key().as_str() {
-        "user" | "username" => auth.user = readable_as(entry.text(), item, cx)?,
-        "pass" | "password" => auth.pass = readable_as(cx.secret(entry), item, cx)?,
-        "timeout" => {
-            let prefix = format!("error parsing {what}, 'timeout' ");
-            let seconds = entry.timeout(&prefix)?;
-            if seconds > 60.0 {
-                let value = Plain(entry.value);
-                let reason = format!(
-                    "timeout of {value} ({seconds:.6} seconds) is high, consider keeping it under \
-                     60 seconds. possibly caused by unquoted duration; use '1m' instead of 1m, for \
-                     example"
-                );
-                cx.misuse(entry, entry.name, &reason);
-            }
-            auth.timeout = secs(seconds);
-        }
-        "proxy_required" => {
-            auth.proxy_required = readable_as(entry.boolean(), item, cx)?;
-        }
-        _ => return Ok(false),
+/// Reads the time to log in. `what` names the block in errors.
+fn timeout(entry: Item<'_>, what: &str, cx: &mut Cx<'_>) -> Result<Duration, ConfigError> {
+    let seconds = entry.timeout(&format!("error parsing {what}, 'timeout' "))?;
+    if seconds > 60.0 {
+        let value = Plain(entry.value);
+        let reason = format!(
+            "timeout of {value} ({seconds:.6} seconds) is high, consider keeping it under 60 \
+             seconds. possibly caused by unquoted duration; use '1m' instead of 1m, for example"
+        );
+        cx.misuse(entry, entry.name, &reason);
     }
-    Ok(true)
+    Ok(secs(seconds))
 }
 
 /// Reads a list of users. Go: parseUsers.
@@ -303,21 +294,22 @@ struct Entry {
 }
 
 fn user(map: &Map, cx: &mut Cx<'_>) -> Result<Entry, ConfigError> {
+    use schema::User as Key;
     let mut user = Entry::default();
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "nkey" => user.nkey = entry.text()?,
-            "user" | "username" => user.username = entry.text()?,
-            "pass" | "password" => user.password = cx.secret(entry)?.into(),
-            "permission" | "permissions" | "authorization" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Nkey) => user.nkey = entry.text()?,
+            Some(Key::User) => user.username = entry.text()?,
+            Some(Key::Password) => user.password = cx.secret(entry)?.into(),
+            Some(Key::Permissions) => {
                 user.permissions = cx.check_with(|cx| permissions(entry, cx)).map(Arc::new);
             }
-            "allowed_connection_types" | "connection_types" | "clients" => {
+            Some(Key::AllowedConnectionTypes) => {
                 user.connection_types = connection_types(entry, cx);
             }
-            "proxy_required" => user.proxy_required = entry.boolean()?,
-            "publish_rate" => user.publish_rate = cx.check(publish_rate::parse(entry)),
-            _ => cx.unknown(entry),
+            Some(Key::ProxyRequired) => user.proxy_required = entry.boolean()?,
+            Some(Key::PublishRate) => user.publish_rate = cx.check(publish_rate::parse(entry)),
+            None => cx.unknown(entry),
         }
     }
     Ok(user)
@@ -332,22 +324,23 @@ fn user_map(item: Item<'_>) -> Result<&Map, ConfigError> {
 }
 
 fn leaf_users(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<User>, ConfigError> {
+    use schema::LeafUser as Key;
     let mut users = Vec::new();
     for element in user_list(item)? {
         let Some(map) = cx.check(user_map(element)) else { continue };
         let mut user = User::default();
         for entry in entries(map) {
-            match entry.key().as_str() {
-                "user" | "username" => user.username = cx.check(entry.text()).unwrap_or_default(),
-                "pass" | "password" => {
-                    user.password = cx.check(entry.text()).unwrap_or_default().into()
+            match Key::find(&entry.key()) {
+                Some(Key::User) => user.username = cx.check(entry.text()).unwrap_or_default(),
+                Some(Key::Password) => {
+                    user.password = cx.check(entry.text()).unwrap_or_default().into();
                 }
-                "account" => user.account = cx.check(entry.text()),
-                "publish_rate" => user.publish_rate = cx.check(publish_rate::parse(entry)),
-                "proxy_required" => {
+                Some(Key::Account) => user.account = cx.check(entry.text()),
+                Some(Key::PublishRate) => user.publish_rate = cx.check(publish_rate::parse(entry)),
+                Some(Key::ProxyRequired) => {
                     user.proxy_required = cx.check(entry.boolean()).unwrap_or_default();
                 }
-                _ => cx.unknown(entry),
+                None => cx.unknown(entry),
             }
         }
         users.push(user);
@@ -378,6 +371,7 @@ fn connection_types(item: Item<'_>, cx: &mut Cx<'_>) -> Vec<String> {
 
 /// `auth_callout {}`. Go: parseAuthCallout.
 fn callout(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AuthCallout, ConfigError> {
+    use schema::AuthCallout as Key;
     let map = item.map_or(|| {
         format!("Expected authorization callout to be a map/struct, got {}", Plain(item.value))
     })?;
@@ -385,8 +379,8 @@ fn callout(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AuthCallout, ConfigError> 
     let mut last = item;
     for entry in entries(map) {
         last = entry;
-        match entry.key().as_str() {
-            "issuer" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Issuer) => {
                 callout.issuer = entry.text()?;
                 if !keys::is_public(Role::Account, &callout.issuer) {
                     return Err(entry.error(format!(
@@ -395,11 +389,11 @@ fn callout(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AuthCallout, ConfigError> 
                     )));
                 }
             }
-            "account" | "acc" => callout.account = entry.text()?,
-            "auth_users" | "users" => {
+            Some(Key::Account) => callout.account = entry.text()?,
+            Some(Key::AuthUsers) => {
                 callout.auth_users = callout_list(entry, "auth_users field")?;
             }
-            "xkey" | "key" => {
+            Some(Key::Xkey) => {
                 callout.xkey = entry.text()?;
                 if !keys::is_public(Role::Curve, &callout.xkey) {
                     return Err(entry.error(format!(
@@ -408,10 +402,10 @@ fn callout(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AuthCallout, ConfigError> 
                     )));
                 }
             }
-            "allowed_accounts" => {
+            Some(Key::AllowedAccounts) => {
                 callout.allowed_accounts = callout_list(entry, "allowed accounts field")?;
             }
-            _ => cx.unknown_as(
+            None => cx.unknown_as(
                 entry,
                 format!("Unknown field {} parsing authorization callout", quote(entry.name)),
             ),
@@ -440,27 +434,28 @@ fn callout_list(entry: Item<'_>, what: &str) -> Result<Vec<String>, ConfigError>
 
 /// A `permissions {}` block. Go: parseUserPermissions.
 pub(super) fn permissions(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Permissions, ConfigError> {
+    use schema::Permissions as Key;
     let map = item
         .map_or(|| format!("Expected permissions to be a map/struct, got {}", Plain(item.value)))?;
     let mut permissions = Permissions::default();
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "pub" | "publish" | "import" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Publish) => {
                 permissions.publish =
                     cx.check_with(|cx| subject_permission(entry, false, cx)).flatten();
             }
-            "sub" | "subscribe" | "export" => {
+            Some(Key::Subscribe) => {
                 permissions.subscribe =
                     cx.check_with(|cx| subject_permission(entry, true, cx)).flatten();
             }
-            "publish_allow_responses" | "allow_responses" => {
+            Some(Key::AllowResponses) => {
                 permissions.response = match entry.kind() {
                     ValueKind::Bool(false) => None,
                     ValueKind::Bool(true) => Some(RESPONSES),
                     _ => responses(entry, cx),
                 };
             }
-            _ => cx.unknown_as(
+            None => cx.unknown_as(
                 entry,
                 format!("Unknown field {} parsing permissions", quote(entry.name)),
             ),
@@ -479,6 +474,7 @@ fn subject_permission(
     queues: bool,
     cx: &mut Cx<'_>,
 ) -> Result<Option<SubjectPermission>, ConfigError> {
+    use schema::AllowAndDeny as Key;
     let ValueKind::Map(map) = item.kind() else {
         let listed = subjects_or(item, queues, |text| item.placeless(text))?;
         return Ok(Some(SubjectPermission { allow: unless_empty(listed), deny: Vec::new() }));
@@ -488,12 +484,14 @@ fn subject_permission(
     }
     let mut permission = SubjectPermission::default();
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "allow" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Allow) => {
                 permission.allow = cx.check(subjects(entry, queues)).and_then(unless_empty);
             }
-            "deny" => permission.deny = cx.check(subjects(entry, queues)).unwrap_or_default(),
-            _ => cx.unknown_as(
+            Some(Key::Deny) => {
+                permission.deny = cx.check(subjects(entry, queues)).unwrap_or_default();
+            }
+            None => cx.unknown_as(
                 entry,
                 format!(
                     "Unknown field name {} parsing subject permissions, only 'allow' or 'deny' are \
@@ -550,20 +548,19 @@ pub(super) fn check_subjects(subjects: &[String], queues: bool) -> Result<(), St
 
 /// `allow_responses {}`. Go: parseAllowResponses.
 fn responses(item: Item<'_>, cx: &mut Cx<'_>) -> Option<ResponsePermission> {
+    use schema::AllowResponses as Key;
     let map =
         cx.check(item.map_or(|| {
             "error parsing response permissions, expected a boolean or a map".to_owned()
         }))?;
     let mut response = RESPONSES;
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "max" | "max_msgs" | "max_messages" | "max_responses" => {
-                match cx.check(entry.integer())? {
-                    0 => {}
-                    max => response.max_msgs = i32::try_from(max).unwrap_or(i32::MAX),
-                }
-            }
-            "expires" | "expiration" | "ttl" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Max) => match cx.check(entry.integer())? {
+                0 => {}
+                max => response.max_msgs = i32::try_from(max).unwrap_or(i32::MAX),
+            },
+            Some(Key::Expires) => {
                 let ttl = entry
                     .string()
                     .map_err(|_| entry.error("error parsing expires, not a duration string"))
@@ -573,7 +570,7 @@ fn responses(item: Item<'_>, cx: &mut Cx<'_>) -> Option<ResponsePermission> {
                     ttl => response.expires = (ttl.0 > 0).then(|| ttl.to_std()),
                 }
             }
-            _ => cx.unknown_as(
+            None => cx.unknown_as(
                 entry,
                 format!("Unknown field {} parsing permissions", quote(entry.name)),
             ),

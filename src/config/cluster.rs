@@ -3,8 +3,8 @@
 use super::authorization::{self, Authorization, check_subjects};
 use super::go::{Plain, quote};
 use super::options::{Options, default_to};
-use super::read::{ConfigError, Cx, Item, entries};
-use super::{Secret, WriteTimeoutPolicy, listener, tls, url};
+use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
+use super::{Secret, WriteTimeoutPolicy, listener, schema, tls, url};
 use crate::auth::users::{Permissions, SubjectPermission};
 use crate::base::duration::GoDuration;
 use crate::conf::ValueKind;
@@ -112,22 +112,25 @@ pub(super) fn parse(
 }
 
 fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
+    use schema::Cluster as Key;
     let cluster = &mut options.cluster;
-    match entry.key().as_str() {
-        "name" => cluster.name = entry.name_of("cluster")?,
-        _ if listener::read_address(entry, &mut cluster.host, &mut cluster.port)? => {}
-        "authorization" => authorize(entry, cluster, cx)?,
-        "routes" => options.routes = url::list(entry, "route", cx)?,
-        "tls" => {
+    match Key::find(&entry.key()) {
+        Some(Key::Name) => cluster.name = entry.name_of("cluster")?,
+        Some(Key::Listen) => Listen { host: cluster.host, port: cluster.port } = listen(entry)?,
+        Some(Key::Host) => cluster.host = entry.text()?,
+        Some(Key::Port) => cluster.port = entry.integer()?,
+        Some(Key::Authorization) => authorize(entry, cluster, cx)?,
+        Some(Key::Routes) => options.routes = url::list(entry, "route", cx)?,
+        Some(Key::Tls) => {
             (cluster.tls, cluster.tls_timeout) = tls::timed_block(entry, tls::Context::Peer, cx)?;
         }
-        "cluster_advertise" | "advertise" => cluster.advertise = entry.text()?,
-        "no_advertise" => {
+        Some(Key::Advertise) => cluster.advertise = entry.text()?,
+        Some(Key::NoAdvertise) => {
             cluster.no_advertise = entry.boolean()?;
         }
-        "connect_retries" => cluster.connect_retries = entry.integer()?,
-        "connect_backoff" => cluster.connect_backoff = entry.boolean()?,
-        "permissions" => {
+        Some(Key::ConnectRetries) => cluster.connect_retries = entry.integer()?,
+        Some(Key::ConnectBackoff) => cluster.connect_backoff = entry.boolean()?,
+        Some(Key::Permissions) => {
             if !matches!(entry.kind(), ValueKind::Map(_)) {
                 let got = Plain(entry.value);
                 let message = format!("Expected permissions to be a map/struct, got {got}");
@@ -141,12 +144,12 @@ fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), 
             cluster.permissions =
                 Some(route_permissions(&permissions).map_err(|e| entry.error(e))?);
         }
-        "pool_size" => cluster.pool_size = entry.integer()?,
-        "accounts" => {
+        Some(Key::PoolSize) => cluster.pool_size = entry.integer()?,
+        Some(Key::Accounts) => {
             cluster.pinned_accounts = cx.strings("accounts", entry).unwrap_or_default();
         }
-        "compression" => cluster.compression = compression(entry, "s2_fast")?,
-        "ping_interval" => {
+        Some(Key::Compression) => cluster.compression = compression(entry, "s2_fast")?,
+        Some(Key::PingInterval) => {
             let interval = cx.duration("ping_interval", entry);
             if interval > MAX_PING_INTERVAL {
                 let message = format!(
@@ -157,12 +160,12 @@ fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), 
             }
             cluster.ping_interval = interval.to_std();
         }
-        "ping_max" => cluster.max_pings_out = entry.integer()?,
-        "write_deadline" => {
+        Some(Key::PingMax) => cluster.max_pings_out = entry.integer()?,
+        Some(Key::WriteDeadline) => {
             cluster.write_deadline = cx.duration("write_deadline", entry).to_std();
         }
-        "write_timeout" => cluster.write_timeout = cx.write_timeout(entry),
-        _ => cx.unknown(entry),
+        Some(Key::WriteTimeout) => cluster.write_timeout = cx.write_timeout(entry),
+        None => cx.unknown(entry),
     }
     Ok(())
 }
@@ -226,6 +229,7 @@ pub(super) fn compression(
     item: Item<'_>,
     when_on: &str,
 ) -> Result<CompressionOptions, ConfigError> {
+    use schema::Compression as Key;
     let mut compression = CompressionOptions::default();
     match item.kind() {
         ValueKind::String(mode) => compression.mode.clone_from(mode),
@@ -233,17 +237,17 @@ pub(super) fn compression(
         ValueKind::Bool(false) => compression.mode = "off".to_owned(),
         ValueKind::Map(map) => {
             for entry in entries(map) {
-                match entry.key().as_str() {
-                    "mode" => compression.mode = entry.text()?,
-                    "rtt_thresholds" | "thresholds" | "rtts" | "rtt" => {
+                match Key::find(&entry.key()) {
+                    Some(Key::Mode) => compression.mode = entry.text()?,
+                    Some(Key::RttThresholds) => {
                         for rtt in entry.array()? {
                             let rtt = GoDuration::parse(rtt.string()?);
                             let rtt = rtt.map_err(|e| entry.error(e))?;
                             compression.rtt_thresholds.push(GoDuration(rtt.0.max(0)).to_std());
                         }
                     }
-                    _ if entry.is_variable => {}
-                    _ => {
+                    None if entry.is_variable => {}
+                    None => {
                         return Err(entry.error(format!("unknown field {}", quote(entry.name))));
                     }
                 }

@@ -2,6 +2,7 @@
 
 use super::options::Options;
 use super::read::{ConfigError, Cx, Item};
+use super::schema;
 use std::net::IpAddr;
 
 /// The `console {}` block. Without it, the console shows only what monitoring shows.
@@ -44,14 +45,15 @@ impl ConsoleOptions {
 
 /// Reads the block.
 pub(super) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Result<ConsoleOptions, ConfigError> {
+    use schema::Console as Key;
     let mut console = ConsoleOptions::default();
     cx.block(item, "console to be a map", |entry, cx| {
-        match entry.key().as_str() {
-            "login" => console.login = entry.boolean()?,
-            "allowed_origins" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Login) => console.login = entry.boolean()?,
+            Some(Key::AllowedOrigins) => {
                 console.allowed_origins = cx.strings("allowed origins", entry).unwrap_or_default();
             }
-            _ => cx.unknown(entry),
+            None => cx.unknown(entry),
         }
         Ok(())
     })?;

@@ -1,24 +1,19 @@
 //! The feature flags of the compatible release, and their defaults.
 
+use super::schema::FeatureFlag;
 use std::collections::BTreeMap;
-
-const SNAPSHOT_SOURCES: &str = "js_snapshot_sources";
-
-const FLAGS: [(&str, bool); 4] = [
-    ("js_ack_fc_v2", false),
-    ("js_api_reply_v2", false),
-    ("js_raft_delete_range", true),
-    (SNAPSHOT_SOURCES, false),
-];
 
 /// All flags with the values from `configured` (`feature_flags {}`) or their defaults. Ignores
 /// unknown flags.
 pub fn merged(configured: &BTreeMap<String, bool>) -> BTreeMap<String, bool> {
-    let set = |(name, default)| {
-        let on = configured.get(name).copied().unwrap_or(default);
-        (String::from(name), on)
+    let features = Features::new(configured);
+    let is_on = |flag| match flag {
+        FeatureFlag::JsAckFcV2 => features.ack_fc_v2,
+        FeatureFlag::JsApiReplyV2 => features.api_reply_v2,
+        FeatureFlag::JsRaftDeleteRange => features.raft_delete_range,
+        FeatureFlag::JsSnapshotSources => features.snapshot_sources.unwrap_or(false),
     };
-    FLAGS.into_iter().map(set).collect()
+    FeatureFlag::ALL.iter().map(|&flag| (flag.names()[0].to_owned(), is_on(flag))).collect()
 }
 
 /// The flags as JetStream reads them.
@@ -38,10 +33,13 @@ pub struct Features {
 impl Features {
     /// The values from `configured`, or the defaults.
     pub fn new(configured: &BTreeMap<String, bool>) -> Self {
-        let flags = merged(configured);
-        let [ack_fc_v2, api_reply_v2, raft_delete_range, _] = FLAGS.map(|(name, _)| flags[name]);
-        let snapshot_sources = configured.get(SNAPSHOT_SOURCES).copied();
-        Self { ack_fc_v2, api_reply_v2, raft_delete_range, snapshot_sources }
+        let get = |flag: FeatureFlag| configured.get(flag.names()[0]).copied();
+        Self {
+            ack_fc_v2: get(FeatureFlag::JsAckFcV2).unwrap_or(false),
+            api_reply_v2: get(FeatureFlag::JsApiReplyV2).unwrap_or(false),
+            raft_delete_range: get(FeatureFlag::JsRaftDeleteRange).unwrap_or(true),
+            snapshot_sources: get(FeatureFlag::JsSnapshotSources),
+        }
     }
 }
 
@@ -53,7 +51,7 @@ mod tests {
     fn configured_wins_and_strangers_are_left_out() {
         let configured = BTreeMap::from([("js_ack_fc_v2".into(), true), ("other".into(), true)]);
         let flags = merged(&configured);
-        assert_eq!(flags.len(), FLAGS.len());
+        assert_eq!(flags.len(), FeatureFlag::ALL.len());
         assert!(flags["js_ack_fc_v2"] && flags["js_raft_delete_range"]);
         assert!(!flags["js_api_reply_v2"]);
     }

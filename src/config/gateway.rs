@@ -2,8 +2,8 @@
 
 use super::cluster::single_user;
 use super::go::Plain;
-use super::read::{ConfigError, Cx, Item, entries};
-use super::{Secret, Url, WriteTimeoutPolicy, listener, tls, url};
+use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
+use super::{Secret, Url, WriteTimeoutPolicy, listener, schema, tls, url};
 use crate::tls::TlsOptions;
 use std::time::Duration;
 
@@ -84,28 +84,31 @@ fn field(
     gateway: &mut GatewayOptions,
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
-    match entry.key().as_str() {
-        "name" => gateway.name = entry.name_of("gateway")?,
-        _ if listener::read_address(entry, &mut gateway.host, &mut gateway.port)? => {}
-        "authorization" => {
+    use schema::Gateway as Key;
+    match Key::find(&entry.key()) {
+        Some(Key::Name) => gateway.name = entry.name_of("gateway")?,
+        Some(Key::Listen) => Listen { host: gateway.host, port: gateway.port } = listen(entry)?,
+        Some(Key::Host) => gateway.host = entry.text()?,
+        Some(Key::Port) => gateway.port = entry.integer()?,
+        Some(Key::Authorization) => {
             let auth = single_user(entry, "Gateway", cx)?;
             gateway.username = auth.user;
             gateway.password = auth.pass.into();
             gateway.auth_timeout = auth.timeout;
         }
-        "tls" => {
+        Some(Key::Tls) => {
             (gateway.tls, gateway.tls_timeout) = tls::timed_block(entry, tls::Context::Peer, cx)?;
         }
-        "advertise" => gateway.advertise = entry.text()?,
-        "connect_retries" => gateway.connect_retries = entry.integer()?,
-        "connect_backoff" => gateway.connect_backoff = entry.boolean()?,
-        "gateways" => gateway.gateways = remotes(entry, cx)?,
-        "reject_unknown" | "reject_unknown_cluster" => gateway.reject_unknown = entry.boolean()?,
-        "write_deadline" => {
+        Some(Key::Advertise) => gateway.advertise = entry.text()?,
+        Some(Key::ConnectRetries) => gateway.connect_retries = entry.integer()?,
+        Some(Key::ConnectBackoff) => gateway.connect_backoff = entry.boolean()?,
+        Some(Key::Gateways) => gateway.gateways = remotes(entry, cx)?,
+        Some(Key::RejectUnknownCluster) => gateway.reject_unknown = entry.boolean()?,
+        Some(Key::WriteDeadline) => {
             gateway.write_deadline = cx.duration("write_deadline", entry).to_std();
         }
-        "write_timeout" => gateway.write_timeout = cx.write_timeout(entry),
-        _ => cx.unknown(entry),
+        Some(Key::WriteTimeout) => gateway.write_timeout = cx.write_timeout(entry),
+        None => cx.unknown(entry),
     }
     Ok(())
 }
@@ -135,14 +138,15 @@ fn remote_field(
     remote: &mut RemoteGateway,
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
-    match entry.key().as_str() {
-        "name" => remote.name = entry.text()?,
-        "tls" => {
+    use schema::RemoteGateway as Key;
+    match Key::find(&entry.key()) {
+        Some(Key::Name) => remote.name = entry.text()?,
+        Some(Key::Tls) => {
             (remote.tls, remote.tls_timeout) = tls::timed_block(entry, tls::Context::Peer, cx)?;
         }
-        "url" => remote.urls.push(url::single(entry, "gateway")?),
-        "urls" => remote.urls = url::list(entry, "gateway", cx)?,
-        _ => cx.unknown(entry),
+        Some(Key::Url) => remote.urls.push(url::single(entry, "gateway")?),
+        Some(Key::Urls) => remote.urls = url::list(entry, "gateway", cx)?,
+        None => cx.unknown(entry),
     }
     Ok(())
 }

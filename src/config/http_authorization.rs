@@ -3,6 +3,7 @@
 
 use super::options::Options;
 use super::read::{ConfigError, Cx, Item};
+use super::schema;
 use crate::base::secret::Secret;
 
 /// The `http_authorization {}` block. Without it, monitoring needs no authentication.
@@ -42,14 +43,15 @@ impl HttpAuthorization {
 
 /// Reads the block.
 pub(super) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Result<HttpAuthorization, ConfigError> {
+    use schema::HttpAuthorization as Key;
     let mut auth = HttpAuthorization::default();
     cx.block(item, "http_authorization to be a map", |entry, cx| {
-        match entry.key().as_str() {
-            "user" | "username" => auth.username = entry.text()?,
-            "pass" | "password" => auth.password = entry.text()?.into(),
-            "token" => auth.token = entry.text()?.into(),
-            "verify" => auth.verify = entry.boolean()?,
-            _ => cx.unknown(entry),
+        match Key::find(&entry.key()) {
+            Some(Key::User) => auth.username = entry.text()?,
+            Some(Key::Password) => auth.password = entry.text()?.into(),
+            Some(Key::Token) => auth.token = entry.text()?.into(),
+            Some(Key::Verify) => auth.verify = entry.boolean()?,
+            None => cx.unknown(entry),
         }
         Ok(())
     })?;

@@ -4,6 +4,7 @@ use super::Secret;
 use super::go::{Plain, parse_int, quote};
 use super::options::{Options, default_to};
 use super::read::{ConfigError, Cx, Item, entries};
+use super::schema;
 use crate::base::duration::GoDuration;
 use crate::conf::{Map, ValueKind};
 use std::collections::BTreeMap;
@@ -211,6 +212,7 @@ fn field<'a>(
     options: &mut Options,
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
+    use schema::JetStream as Key;
     let typed = entry.reported_at(block);
     let js = &mut options.jetstream;
     let expected = |what: &str| {
@@ -220,8 +222,8 @@ fn field<'a>(
     let absolute = "an absolute size";
     let number = || typed.integer().map_err(|_| expected("a parseable size"));
     let lower = entry.key();
-    match lower.as_str() {
-        "strict" => {
+    match Key::find(&lower) {
+        Some(Key::Strict) => {
             js.no_strict = !entry.boolean().map_err(|_| {
                 let value = Plain(entry.value);
                 let got = match entry.kind() {
@@ -231,48 +233,48 @@ fn field<'a>(
                 entry.error(format!("Expected 'true' or 'false' for bool value, got '{got}'"))
             })?;
         }
-        "store" | "store_dir" | "storedir" => {
+        Some(Key::StoreDir) => {
             if !options.store_dir.is_empty() {
                 return Err(entry.error("Duplicate 'store_dir' configuration"));
             }
             options.store_dir = typed.text()?;
         }
-        "sync" | "sync_interval" => match entry.kind() {
+        Some(Key::SyncInterval) => match entry.kind() {
             ValueKind::String(text) if text.eq_ignore_ascii_case("always") => {
                 js.sync_always = true;
             }
             _ => js.sync_interval = cx.duration(entry.name, entry).to_std(),
         },
-        "max_memory_store" | "max_mem_store" | "max_mem" => {
+        Some(Key::MaxMemoryStore) => {
             js.max_memory = storage_size(entry, "max_mem_store")?;
         }
-        "max_file_store" | "max_file" => js.max_store = storage_size(entry, "max_file_store")?,
-        "domain" => js.domain = typed.text()?,
-        "enable" | "enabled" => js.enabled = typed.boolean()?,
-        "key" | "ek" | "encryption_key" => js.key = cx.secret(typed)?.into(),
-        "prev_key" | "prev_ek" | "prev_encryption_key" => js.old_key = cx.secret(typed)?.into(),
-        "cipher" => js.cipher = Some(cipher(entry, block)?),
-        "extension_hint" => js.ext_hint = typed.text()?,
-        "limits" => js.limits = limits(entry, block, cx)?,
-        "tpm" => tpm(entry, block, js, cx)?,
-        "unique_tag" => js.unique_tag = typed.string()?.trim().to_lowercase(),
-        "max_outstanding_catchup" => js.max_catchup = storage_size(entry, &lower)?,
-        "max_buffered_size" => js.stream_max_buffered_size = storage_size(entry, &lower)?,
-        "max_buffered_msgs" => {
+        Some(Key::MaxFileStore) => js.max_store = storage_size(entry, "max_file_store")?,
+        Some(Key::Domain) => js.domain = typed.text()?,
+        Some(Key::Enabled) => js.enabled = typed.boolean()?,
+        Some(Key::EncryptionKey) => js.key = cx.secret(typed)?.into(),
+        Some(Key::PrevEncryptionKey) => js.old_key = cx.secret(typed)?.into(),
+        Some(Key::Cipher) => js.cipher = Some(cipher(entry, block)?),
+        Some(Key::ExtensionHint) => js.ext_hint = typed.text()?,
+        Some(Key::Limits) => js.limits = limits(entry, block, cx)?,
+        Some(Key::Tpm) => tpm(entry, block, js, cx)?,
+        Some(Key::UniqueTag) => js.unique_tag = typed.string()?.trim().to_lowercase(),
+        Some(Key::MaxOutstandingCatchup) => js.max_catchup = storage_size(entry, &lower)?,
+        Some(Key::MaxBufferedSize) => js.stream_max_buffered_size = storage_size(entry, &lower)?,
+        Some(Key::MaxBufferedMsgs) => {
             js.stream_max_buffered_msgs = number()?;
         }
-        "request_queue_limit" => js.request_queue_limit = number()?.max(0),
-        "info_queue_limit" => js.info_queue_limit = number()?.max(0),
-        "meta_compact" => {
+        Some(Key::RequestQueueLimit) => js.request_queue_limit = number()?.max(0),
+        Some(Key::InfoQueueLimit) => js.info_queue_limit = number()?.max(0),
+        Some(Key::MetaCompact) => {
             let size = entry.integer().ok().and_then(|n| u64::try_from(n).ok());
             js.meta_compact = size.ok_or_else(|| expected(absolute))?;
         }
-        "meta_compact_size" => {
+        Some(Key::MetaCompactSize) => {
             let size = storage_size(entry, &lower)?;
             js.meta_compact_size = u64::try_from(size).map_err(|_| expected(absolute))?;
         }
-        "meta_compact_sync" => js.meta_compact_sync = typed.boolean()?,
-        "max_concurrent_io" => {
+        Some(Key::MetaCompactSync) => js.meta_compact_sync = typed.boolean()?,
+        Some(Key::MaxConcurrentIo) => {
             let count = entry.integer().ok().filter(|n| (4..=8192).contains(n));
             js.concurrent_ios = count.ok_or_else(|| {
                 let (name, value) = (quote(entry.name), Plain(entry.value));
@@ -281,7 +283,7 @@ fn field<'a>(
                 ))
             })?;
         }
-        _ => cx.unknown(entry),
+        None => cx.unknown(entry),
     }
     Ok(())
 }
@@ -336,17 +338,18 @@ fn limits<'a>(
     block: Item<'a>,
     cx: &mut Cx<'_>,
 ) -> Result<JetStreamLimits, ConfigError> {
+    use schema::JetStreamLimits as Key;
     let mut limits = JetStreamLimits::default();
     for entry in entries(nested(item, "JetStreamLimits")?) {
         let typed = entry.reported_at(block);
-        match entry.key().as_str() {
-            "max_ack_pending" => limits.max_ack_pending = typed.integer()?,
-            "max_ha_assets" => limits.max_ha_assets = typed.integer()?,
-            "max_request_batch" => limits.max_request_batch = typed.integer()?,
-            "default_max_consumers" => limits.default_max_consumers = typed.integer()?,
-            "duplicate_window" => limits.duplicates = placeless(typed, cx)?,
-            "batch" => batch_limits(entry, block, &mut limits, cx)?,
-            _ => cx.unknown(entry),
+        match Key::find(&entry.key()) {
+            Some(Key::MaxAckPending) => limits.max_ack_pending = typed.integer()?,
+            Some(Key::MaxHaAssets) => limits.max_ha_assets = typed.integer()?,
+            Some(Key::MaxRequestBatch) => limits.max_request_batch = typed.integer()?,
+            Some(Key::DefaultMaxConsumers) => limits.default_max_consumers = typed.integer()?,
+            Some(Key::DuplicateWindow) => limits.duplicates = placeless(typed, cx)?,
+            Some(Key::Batch) => batch_limits(entry, block, &mut limits, cx)?,
+            None => cx.unknown(entry),
         }
     }
     Ok(limits)
@@ -358,14 +361,17 @@ fn batch_limits<'a>(
     limits: &mut JetStreamLimits,
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
+    use schema::Batch as Key;
     for entry in entries(nested(item, "batch limits")?) {
         let typed = entry.reported_at(block);
-        match entry.key().as_str() {
-            "max_inflight_per_stream" => limits.max_batch_inflight_per_stream = typed.integer()?,
-            "max_inflight_total" => limits.max_batch_inflight_total = typed.integer()?,
-            "max_msgs" => limits.max_batch_size = typed.integer()?,
-            "timeout" => limits.max_batch_timeout = placeless(typed, cx)?,
-            _ => cx.unknown(entry),
+        match Key::find(&entry.key()) {
+            Some(Key::MaxInflightPerStream) => {
+                limits.max_batch_inflight_per_stream = typed.integer()?;
+            }
+            Some(Key::MaxInflightTotal) => limits.max_batch_inflight_total = typed.integer()?,
+            Some(Key::MaxMsgs) => limits.max_batch_size = typed.integer()?,
+            Some(Key::Timeout) => limits.max_batch_timeout = placeless(typed, cx)?,
+            None => cx.unknown(entry),
         }
     }
     Ok(())
@@ -377,16 +383,17 @@ fn tpm<'a>(
     js: &mut JetStreamOptions,
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
+    use schema::Tpm as Key;
     js.tpm = TpmOptions::default();
     for entry in entries(nested(item, "JetStreamLimits")?) {
         let typed = entry.reported_at(block);
-        match entry.key().as_str() {
-            "keys_file" => js.tpm.keys_file = typed.text()?,
-            "encryption_password" => js.tpm.key_password = typed.string()?.into(),
-            "srk_password" => js.tpm.srk_password = typed.string()?.into(),
-            "pcr" => js.tpm.pcr = typed.integer()?,
-            "cipher" => js.cipher = Some(cipher(entry, block)?),
-            _ => cx.unknown(entry),
+        match Key::find(&entry.key()) {
+            Some(Key::KeysFile) => js.tpm.keys_file = typed.text()?,
+            Some(Key::EncryptionPassword) => js.tpm.key_password = typed.string()?.into(),
+            Some(Key::SrkPassword) => js.tpm.srk_password = typed.string()?.into(),
+            Some(Key::Pcr) => js.tpm.pcr = typed.integer()?,
+            Some(Key::Cipher) => js.cipher = Some(cipher(entry, block)?),
+            None => cx.unknown(entry),
         }
     }
     Ok(())

@@ -5,8 +5,8 @@ use super::cluster::{CompressionOptions, compression};
 use super::go::{Plain, quote};
 use super::keys::{self, Role};
 use super::options::{Options, default_to};
-use super::read::{ConfigError, Cx, Item, entries};
-use super::{Secret, Url, WriteTimeoutPolicy, listener, tls, url};
+use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
+use super::{Secret, Url, WriteTimeoutPolicy, listener, schema, tls, url};
 use crate::auth::users::User;
 use crate::base::duration::GoDuration;
 use crate::base::limits;
@@ -176,10 +176,13 @@ pub(super) fn parse(
 }
 
 fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
+    use schema::Leafnodes as Key;
     let leaf = &mut options.leafnode;
-    match entry.key().as_str() {
-        _ if listener::read_address(entry, &mut leaf.host, &mut leaf.port)? => {}
-        "authorization" => {
+    match Key::find(&entry.key()) {
+        Some(Key::Listen) => Listen { host: leaf.host, port: leaf.port } = listen(entry)?,
+        Some(Key::Host) => leaf.host = entry.text()?,
+        Some(Key::Port) => leaf.port = entry.integer()?,
+        Some(Key::Authorization) => {
             let auth = authorization::leaf_block(entry, cx)?;
             leaf.username = auth.user;
             leaf.password = auth.pass.into();
@@ -190,30 +193,34 @@ fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), 
             leaf.nkey = auth.nkey;
             leaf.check_users().map_err(|e| entry.error(e))?;
         }
-        "remotes" => leaf.remotes = remotes(entry, cx)?,
-        "reconnect" | "reconnect_delay" | "reconnect_interval" => {
+        Some(Key::Remotes) => leaf.remotes = remotes(entry, cx)?,
+        Some(Key::ReconnectInterval) => {
             leaf.reconnect_interval = cx.duration("reconnect", entry).to_std();
         }
-        "dial_timeout" => leaf.dial_timeout = dial_timeout(cx.duration("dial_timeout", entry)),
-        "tls" => {
+        Some(Key::DialTimeout) => {
+            leaf.dial_timeout = dial_timeout(cx.duration("dial_timeout", entry));
+        }
+        Some(Key::Tls) => {
             (leaf.tls, leaf.tls_timeout) = tls::timed_block(entry, tls::Context::Client, cx)?;
         }
-        "leafnode_advertise" | "advertise" => leaf.advertise = entry.text()?,
-        "no_advertise" => {
+        Some(Key::Advertise) => leaf.advertise = entry.text()?,
+        Some(Key::NoAdvertise) => {
             leaf.no_advertise = entry.boolean()?;
         }
-        "min_version" | "minimum_version" => {
+        Some(Key::MinVersion) => {
             let version = entry.string()?;
             check_version(version).map_err(|e| entry.error(e))?;
             leaf.min_version = version.to_owned();
         }
-        "compression" => leaf.compression = compression(entry, "s2_auto")?,
-        "isolate_leafnode_interest" | "isolate" => {
+        Some(Key::Compression) => leaf.compression = compression(entry, "s2_auto")?,
+        Some(Key::IsolateLeafnodeInterest) => {
             leaf.isolate_leafnode_interest = entry.boolean()?;
         }
-        "write_deadline" => leaf.write_deadline = cx.duration("write_deadline", entry).to_std(),
-        "write_timeout" => leaf.write_timeout = cx.write_timeout(entry),
-        _ => cx.unknown(entry),
+        Some(Key::WriteDeadline) => {
+            leaf.write_deadline = cx.duration("write_deadline", entry).to_std();
+        }
+        Some(Key::WriteTimeout) => leaf.write_timeout = cx.write_timeout(entry),
+        None => cx.unknown(entry),
     }
     Ok(())
 }
@@ -279,7 +286,7 @@ fn remotes(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<RemoteLeaf>, ConfigErr
         let mut last = item;
         for entry in entries(map) {
             last = entry;
-            if entry.key() == "proxy" {
+            if schema::Remote::find(&entry.key()) == Some(schema::Remote::Proxy) {
                 proxy = entry;
             }
             cx.check_with(|cx| remote_field(entry, &mut remote, cx));
@@ -302,10 +309,11 @@ fn remote_field(
     remote: &mut RemoteLeaf,
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
+    use schema::Remote as Key;
     let both = "Remote leafnode can not have both creds and nkey defined";
-    match entry.key().as_str() {
-        "no_randomize" | "dont_randomize" => remote.no_randomize = entry.boolean()?,
-        "url" | "urls" => match entry.kind() {
+    match Key::find(&entry.key()) {
+        Some(Key::NoRandomize) => remote.no_randomize = entry.boolean()?,
+        Some(Key::Url) => match entry.kind() {
             ValueKind::Array(_) => remote.urls = url::list(entry, "leafnode", cx)?,
             ValueKind::String(_) => remote.urls.push(url::single(entry, "leafnode")?),
             _ => {
@@ -315,15 +323,15 @@ fn remote_field(
                 )));
             }
         },
-        "account" | "local" => remote.local_account = entry.text()?,
-        "creds" | "credentials" => {
+        Some(Key::Account) => remote.local_account = entry.text()?,
+        Some(Key::Credentials) => {
             let path = expand_path(cx, entry.string()?).map_err(|e| entry.error(e))?;
             if !remote.nkey.is_empty() {
                 return Err(entry.error(both));
             }
             remote.credentials = path;
         }
-        "nkey" | "seed" => {
+        Some(Key::Nkey) => {
             let seed = entry.string()?;
             if !keys::is_seed(Role::User, seed) {
                 // Hide a long text, because it may be a seed with a typing error.
@@ -336,37 +344,39 @@ fn remote_field(
             }
             remote.nkey = seed.into();
         }
-        "tls" => {
+        Some(Key::Tls) => {
             let tls = tls::block(entry, tls::Context::Client, cx)?;
             remote.tls_timeout = tls.timeout.unwrap_or(limits::TLS_TIMEOUT);
             remote.tls_handshake_first = tls.handshake_first;
             remote.tls = Some(tls);
         }
-        "hub" => remote.hub = entry.boolean()?,
-        "deny_imports" | "deny_import" => {
+        Some(Key::Hub) => remote.hub = entry.boolean()?,
+        Some(Key::DenyImports) => {
             remote.deny_imports = authorization::subjects(entry, false)?;
         }
-        "deny_exports" | "deny_export" => {
+        Some(Key::DenyExports) => {
             remote.deny_exports = authorization::subjects(entry, false)?;
         }
-        "ws_compress" | "ws_compression" | "websocket_compress" | "websocket_compression" => {
+        Some(Key::WsCompression) => {
             remote.websocket_compression = entry.boolean()?;
         }
-        "ws_no_masking" | "websocket_no_masking" => {
+        Some(Key::WsNoMasking) => {
             remote.websocket_no_masking = entry.boolean()?;
         }
-        "jetstream_cluster_migrate" | "js_cluster_migrate" => migrate(entry, remote, cx)?,
-        "isolate_leafnode_interest" | "isolate" => remote.local_isolation = entry.boolean()?,
-        "request_isolation" => remote.request_isolation = entry.boolean()?,
-        "compression" => remote.compression = compression(entry, "s2_auto")?,
-        "first_info_timeout" => {
+        Some(Key::JetStreamClusterMigrate) => migrate(entry, remote, cx)?,
+        Some(Key::IsolateLeafnodeInterest) => remote.local_isolation = entry.boolean()?,
+        Some(Key::RequestIsolation) => remote.request_isolation = entry.boolean()?,
+        Some(Key::Compression) => remote.compression = compression(entry, "s2_auto")?,
+        Some(Key::FirstInfoTimeout) => {
             remote.first_info_timeout = cx.duration(entry.name, entry).to_std();
         }
-        "dial_timeout" => remote.dial_timeout = dial_timeout(cx.duration(entry.name, entry)),
-        "disabled" => remote.disabled = entry.boolean()?,
-        "proxy" => proxy(entry, &mut remote.proxy, cx)?,
-        "ignore_discovered_servers" => remote.ignore_discovered_servers = entry.boolean()?,
-        _ => cx.unknown(entry),
+        Some(Key::DialTimeout) => {
+            remote.dial_timeout = dial_timeout(cx.duration(entry.name, entry));
+        }
+        Some(Key::Disabled) => remote.disabled = entry.boolean()?,
+        Some(Key::Proxy) => proxy(entry, &mut remote.proxy, cx)?,
+        Some(Key::IgnoreDiscoveredServers) => remote.ignore_discovered_servers = entry.boolean()?,
+        None => cx.unknown(entry),
     }
     Ok(())
 }
@@ -377,13 +387,19 @@ fn dial_timeout(limit: GoDuration) -> Duration {
 }
 
 fn migrate(entry: Item<'_>, remote: &mut RemoteLeaf, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
-    let key = "leader_migrate_delay";
+    use schema::ClusterMigrate as Key;
     match entry.kind() {
         ValueKind::Bool(migrate) => remote.jetstream_cluster_migrate = *migrate,
         ValueKind::Map(map) => {
             remote.jetstream_cluster_migrate = true;
-            if let Some(delay) = entries(map).find(|entry| entry.name == key) {
-                remote.jetstream_cluster_migrate_delay = cx.duration(key, delay).to_std();
+            for field in entries(map) {
+                match Key::find(field.name) {
+                    Some(Key::LeaderMigrateDelay) => {
+                        let delay = cx.duration(field.name, field);
+                        remote.jetstream_cluster_migrate_delay = delay.to_std();
+                    }
+                    None => {}
+                }
             }
         }
         _ => {
@@ -397,19 +413,20 @@ fn migrate(entry: Item<'_>, remote: &mut RemoteLeaf, cx: &mut Cx<'_>) -> Result<
 }
 
 fn proxy(entry: Item<'_>, proxy: &mut LeafProxy, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
+    use schema::RemoteProxy as Key;
     let map = entry.map_or(|| format!("Expected proxy to be a map, got {}", entry.type_name()))?;
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "url" => proxy.url = entry.text()?,
-            "username" => proxy.username = entry.text()?,
-            "password" => proxy.password = entry.text()?.into(),
-            "timeout" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Url) => proxy.url = entry.text()?,
+            Some(Key::Username) => proxy.username = entry.text()?,
+            Some(Key::Password) => proxy.password = entry.text()?.into(),
+            Some(Key::Timeout) => {
                 let timeout = cx.duration("proxy timeout", entry);
                 proxy.negative_timeout = timeout.0 < 0;
                 proxy.timeout = timeout.to_std();
             }
-            "tls" => proxy.tls = Some(proxy_tls(entry, cx)?),
-            _ => cx.unknown(entry),
+            Some(Key::Tls) => proxy.tls = Some(proxy_tls(entry, cx)?),
+            None => cx.unknown(entry),
         }
     }
     Ok(())
@@ -417,21 +434,22 @@ fn proxy(entry: Item<'_>, proxy: &mut LeafProxy, cx: &mut Cx<'_>) -> Result<(), 
 
 /// Reads the `tls` block of a proxy. Keys that would have no effect there are errors.
 fn proxy_tls(entry: Item<'_>, cx: &mut Cx<'_>) -> Result<TlsOptions, ConfigError> {
-    const KEYS: [&str; 11] = [
-        "allow_insecure_cipher_suites",
-        "ca_file",
-        "cert_file",
-        "certificates",
-        "certs",
-        "cipher_suites",
-        "curve_preferences",
-        "insecure",
-        "key_file",
-        "min_version",
-        "timeout",
+    use schema::Tls as Key;
+    const KEYS: [Key; 10] = [
+        Key::AllowInsecureCipherSuites,
+        Key::CaFile,
+        Key::CertFile,
+        Key::Certs,
+        Key::CipherSuites,
+        Key::CurvePreferences,
+        Key::Insecure,
+        Key::KeyFile,
+        Key::MinVersion,
+        Key::Timeout,
     ];
+    let has_effect = |field: &Item<'_>| Key::find(&field.key()).is_some_and(|k| KEYS.contains(&k));
     if let ValueKind::Map(map) = entry.kind()
-        && let Some(other) = entries(map).find(|field| !KEYS.contains(&field.key().as_str()))
+        && let Some(other) = entries(map).find(|field| !has_effect(field))
     {
         return Err(other.error(format!("{} is not supported for proxy TLS", quote(other.name))));
     }

@@ -4,7 +4,6 @@
 //! by name. The server reads them through [`Options::listener`].
 
 use super::options::{Options, WriteTimeoutPolicy, default_to};
-use super::read::{ConfigError, Item, Listen, listen};
 use crate::base::limits;
 use crate::base::text::{HostPortError, parse_host_port};
 use crate::tls::TlsOptions;
@@ -75,21 +74,6 @@ impl ListenerOptions<'_> {
             text => parse_host_port(text, port),
         }
     }
-}
-
-/// Reads `listen`, `port`, `host` or `net`. Returns whether `entry` is one of them.
-pub(super) fn read_address(
-    entry: Item<'_>,
-    host: &mut String,
-    port: &mut i64,
-) -> Result<bool, ConfigError> {
-    match entry.key().as_str() {
-        "listen" => Listen { host: *host, port: *port } = listen(entry)?,
-        "port" => *port = entry.integer()?,
-        "host" | "net" => *host = entry.text()?,
-        _ => return Ok(false),
-    }
-    Ok(true)
 }
 
 /// Sets the default host and timeouts. With TLS, the time to authenticate includes the handshake.

@@ -25,6 +25,7 @@ pub mod options;
 mod parse;
 mod publish_rate;
 mod read;
+pub mod schema;
 pub mod signal;
 mod tls;
 pub mod url;

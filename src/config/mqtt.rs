@@ -1,7 +1,7 @@
 //! The `mqtt {}` block.
 
-use super::read::{ConfigError, Cx, Item};
-use super::{Secret, authorization, listener, tls};
+use super::read::{ConfigError, Cx, Item, Listen, listen};
+use super::{Secret, authorization, schema, tls};
 use crate::tls::TlsOptions;
 use std::time::Duration;
 
@@ -75,55 +75,60 @@ pub(super) fn parse(
 }
 
 fn field(entry: Item<'_>, mqtt: &mut MqttOptions, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
-    match entry.key().as_str() {
-        _ if listener::read_address(entry, &mut mqtt.host, &mut mqtt.port)? => {}
-        "tls" => {
+    use schema::Mqtt as Key;
+    match Key::find(&entry.key()) {
+        Some(Key::Listen) => Listen { host: mqtt.host, port: mqtt.port } = listen(entry)?,
+        Some(Key::Host) => mqtt.host = entry.text()?,
+        Some(Key::Port) => mqtt.port = entry.integer()?,
+        Some(Key::Tls) => {
             (mqtt.tls, mqtt.tls_timeout) = tls::timed_block(entry, tls::Context::Client, cx)?;
         }
-        "authorization" | "authentication" => {
+        Some(Key::Authorization) => {
             let auth = authorization::simple_block(entry, cx)?;
             mqtt.username = auth.user;
             mqtt.password = auth.pass.into();
             mqtt.token = auth.token.into();
             mqtt.auth_timeout = auth.timeout;
         }
-        "no_auth_user" => mqtt.no_auth_user = entry.text()?,
-        "ack_wait" | "ackwait" => {
+        Some(Key::NoAuthUser) => mqtt.no_auth_user = entry.text()?,
+        Some(Key::AckWait) => {
             let wait = cx.duration("ack_wait", entry);
             mqtt.negative_ack_wait = wait.0 < 0;
             mqtt.ack_wait = wait.to_std();
         }
-        "js_api_timeout" | "api_timeout" => {
+        Some(Key::JsApiTimeout) => {
             let timeout = cx.duration("js_api_timeout", entry);
             mqtt.negative_js_api_timeout = timeout.0 < 0;
             mqtt.js_api_timeout = timeout.to_std();
         }
-        "max_ack_pending" | "max_pending" | "max_inflight" => {
+        Some(Key::MaxAckPending) => {
             let value = entry.integer()?;
             mqtt.max_ack_pending = u16::try_from(value).map_err(|_| {
                 entry.error(format!("invalid value {value}, should in [0..65535] range"))
             })?;
         }
-        "js_domain" => mqtt.js_domain = entry.text()?,
-        "stream_replicas" => mqtt.stream_replicas = entry.integer()?,
-        "consumer_replicas" => {
+        Some(Key::JsDomain) => mqtt.js_domain = entry.text()?,
+        Some(Key::StreamReplicas) => mqtt.stream_replicas = entry.integer()?,
+        Some(Key::ConsumerReplicas) => {
             let reason = "consumer replicas setting ignored in this server version";
             cx.misuse(entry, entry.name, reason);
         }
-        "consumer_memory_storage" => mqtt.consumer_memory_storage = entry.boolean()?,
-        "consumer_inactive_threshold" | "consumer_auto_cleanup" => {
+        Some(Key::ConsumerMemoryStorage) => mqtt.consumer_memory_storage = entry.boolean()?,
+        Some(Key::ConsumerInactiveThreshold) => {
             mqtt.consumer_inactive_threshold =
                 cx.duration("consumer_inactive_threshold", entry).to_std();
         }
-        "reject_qos2_publish" => mqtt.reject_qos2_pub = entry.boolean()?,
-        "downgrade_qos2_subscribe" => mqtt.downgrade_qos2_sub = entry.boolean()?,
-        "max_keep_alive" => mqtt.max_keep_alive_s = seconds("max_keep_alive", entry, cx, u16::MAX)?,
-        "max_session_expiry" => {
+        Some(Key::RejectQos2Publish) => mqtt.reject_qos2_pub = entry.boolean()?,
+        Some(Key::DowngradeQos2Subscribe) => mqtt.downgrade_qos2_sub = entry.boolean()?,
+        Some(Key::MaxKeepAlive) => {
+            mqtt.max_keep_alive_s = seconds("max_keep_alive", entry, cx, u16::MAX)?;
+        }
+        Some(Key::MaxSessionExpiry) => {
             mqtt.max_session_expiry_s = seconds("max_session_expiry", entry, cx, u32::MAX)?;
         }
-        "server_reference" => mqtt.server_reference = entry.text()?,
-        "v3_shared_subscriptions" => mqtt.v3_shared_subscriptions = entry.boolean()?,
-        _ => cx.unknown(entry),
+        Some(Key::ServerReference) => mqtt.server_reference = entry.text()?,
+        Some(Key::V3SharedSubscriptions) => mqtt.v3_shared_subscriptions = entry.boolean()?,
+        None => cx.unknown(entry),
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use super::go::{quote, type_name};
 use super::operator::parse as operator;
 use super::options::Options;
 use super::read::{ConfigError, Cx, Item, Listen, Warning, entries, listen};
+use super::schema::{Clients, Limits, Logging, Monitoring, OperatorMode, Servers, Users};
 use super::websocket;
 use super::{authorization, cluster, gateway, http_authorization, jetstream, leafnode, mqtt, tls};
 use crate::base::Env;
@@ -113,7 +114,7 @@ fn apply(
 
 fn system_account(map: &Map, options: &mut Options) -> Result<(), ConfigError> {
     let find = |name: &str| entries(map).find(|item| item.name == name);
-    if let Some(item) = find("system_account").or_else(|| find("system")) {
+    if let Some(item) = Users::SystemAccount.names().iter().copied().find_map(find) {
         let name = item.string().map_err(|_| item.error("system account name must be a string"))?;
         options.system_account = name.to_owned();
     }
@@ -135,101 +136,83 @@ fn check_callout_accounts(options: &Options, cx: &mut Cx<'_>) {
 }
 
 fn top_level(item: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
-    let key = item.key();
-    let known = simple(&key, item, options)?
-        || logging(&key, item, options)?
-        || limits(&key, item, options, cx)?
-        || security(&key, item, options, cx)?
-        || described(&key, item, options, cx)?
-        || subsystem(&key, item, options, cx)?;
-    if !known {
+    let name = item.key();
+    if let Some(key) = Clients::find(&name) {
+        clients(key, item, options, cx)
+    } else if let Some(key) = Limits::find(&name) {
+        limits(key, item, options, cx)
+    } else if let Some(key) = Users::find(&name) {
+        users(key, item, options, cx)
+    } else if let Some(key) = OperatorMode::find(&name) {
+        operator_mode(key, item, options, cx)
+    } else if let Some(key) = Servers::find(&name) {
+        servers(key, item, options, cx)
+    } else if let Some(key) = Monitoring::find(&name) {
+        monitoring(key, item, options, cx)
+    } else if let Some(key) = Logging::find(&name) {
+        logging(key, item, options)
+    } else {
         cx.unknown(item);
+        Ok(())
+    }
+}
+
+fn clients(
+    key: Clients,
+    item: Item<'_>,
+    options: &mut Options,
+    cx: &mut Cx<'_>,
+) -> Result<(), ConfigError> {
+    match key {
+        Clients::Listen => Listen { host: options.host, port: options.port } = listen(item)?,
+        Clients::Host => options.host = item.text()?,
+        Clients::Port => options.port = item.integer()?,
+        Clients::ClientAdvertise => options.client_advertise = item.text()?,
+        Clients::Tls => {
+            (options.tls, options.tls_timeout) = tls::timed_block(item, tls::Context::Client, cx)?;
+        }
+        Clients::AllowNonTls => options.allow_non_tls = item.boolean()?,
+        Clients::Ocsp => options.ocsp = Some(operator::ocsp(item, cx)?),
+        // Without a block that checks peers by OCSP, the cache has no effect.
+        Clients::OcspCache => options.ocsp_cache = Some(operator::ocsp_cache(item)?),
+        Clients::ProxyProtocol => options.proxy_protocol = item.boolean()?,
+        Clients::NoHeaderSupport => options.no_header_support = item.boolean()?,
+        Clients::Websocket => websocket::parse(item, &mut options.websocket, cx)?,
+        Clients::Mqtt => mqtt::parse(item, &mut options.mqtt, cx)?,
     }
     Ok(())
 }
 
-/// Reads names, listeners and files.
-fn simple(key: &str, item: Item<'_>, options: &mut Options) -> Result<bool, ConfigError> {
-    match key {
-        _ if super::listener::read_address(item, &mut options.host, &mut options.port)? => {}
-        "client_advertise" => options.client_advertise = item.text()?,
-        "server_name" => options.server_name = item.name_of("server")?,
-        "http" => {
-            Listen { host: options.http_host, port: options.http_port } = listen(item)?;
-        }
-        "https" => {
-            Listen { host: options.http_host, port: options.https_port } = listen(item)?;
-        }
-        "http_port" | "monitor_port" => options.http_port = item.integer()?,
-        "https_port" => options.https_port = item.integer()?,
-        "http_base_path" => options.http_base_path = item.text()?,
-        "pidfile" | "pid_file" => options.pid_file = item.text()?,
-        "ports_file_dir" => options.ports_file_dir = item.text()?,
-        "proxy_protocol" => options.proxy_protocol = item.boolean()?,
-        "disable_sublist_cache" | "no_sublist_cache" => {
-            options.no_sublist_cache = item.boolean()?
-        }
-        "no_header_support" => options.no_header_support = item.boolean()?,
-        _ => return Ok(false),
-    }
-    Ok(true)
-}
-
-fn logging(key: &str, item: Item<'_>, options: &mut Options) -> Result<bool, ConfigError> {
-    match key {
-        "debug" => options.debug = item.boolean()?,
-        "trace" => options.trace = item.boolean()?,
-        "trace_verbose" => {
-            options.trace_verbose = item.boolean()?;
-            options.trace = options.trace_verbose;
-        }
-        "trace_headers" => {
-            options.trace_headers = item.boolean()?;
-            options.trace = options.trace_headers;
-        }
-        "logtime" => options.logtime = item.boolean()?,
-        "logtime_utc" => options.logtime_utc = item.boolean()?,
-        "logfile" | "log_file" => options.log_file = item.text()?,
-        "logfile_size_limit" | "log_size_limit" => options.log_size_limit = item.integer()?,
-        "logfile_max_num" | "log_max_num" => options.log_max_files = item.integer()?,
-        "syslog" => options.syslog = item.boolean()?,
-        "remote_syslog" => options.remote_syslog = item.text()?,
-        "max_traced_msg_len" => options.max_traced_msg_len = item.integer()?,
-        "connect_error_reports" => options.connect_error_reports = item.integer()?,
-        "reconnect_error_reports" => options.reconnect_error_reports = item.integer()?,
-        _ => return Ok(false),
-    }
-    Ok(true)
-}
-
 fn limits(
-    key: &str,
+    key: Limits,
     item: Item<'_>,
     options: &mut Options,
     cx: &mut Cx<'_>,
-) -> Result<bool, ConfigError> {
+) -> Result<(), ConfigError> {
     match key {
-        "max_control_line" => options.max_control_line = small(item, 0)?,
-        "max_payload" => options.max_payload = small(item, -1)?,
-        "max_pending" => options.max_pending = item.integer()?,
-        "max_connections" | "max_conn" => {
+        Limits::MaxConnections => {
             options.max_conn = match item.integer()? {
                 0 => -1,
                 limit => limit,
             }
         }
-        "max_subscriptions" | "max_subs" => options.max_subs = item.at_least(-1)?,
-        "max_sub_tokens" | "max_subscription_tokens" => {
+        Limits::MaxSubscriptions => options.max_subs = item.at_least(-1)?,
+        Limits::MaxSubscriptionTokens => {
             options.max_sub_tokens = u8::try_from(item.at_least(1)?).map_err(|_| too_big(item))?;
         }
-        "publish_rate" => options.publish_rate = Some(super::publish_rate::parse(item)?),
-        "max_closed_clients" => options.max_closed_clients = item.at_least(0)?,
-        "ping_interval" => options.ping_interval = cx.positive_duration("ping_interval", item),
-        "ping_max" => options.max_pings_out = item.integer()?,
-        "write_deadline" => options.write_deadline = cx.positive_duration("write_deadline", item),
-        "write_timeout" => options.write_timeout = cx.write_timeout(item),
-        "no_fast_producer_stall" => options.no_fast_producer_stall = item.boolean()?,
-        "lame_duck_duration" => {
+        Limits::MaxControlLine => options.max_control_line = small(item, 0)?,
+        Limits::MaxPayload => options.max_payload = small(item, -1)?,
+        Limits::MaxPending => options.max_pending = item.integer()?,
+        Limits::PublishRate => options.publish_rate = Some(super::publish_rate::parse(item)?),
+        Limits::PingInterval => options.ping_interval = cx.positive_duration("ping_interval", item),
+        Limits::PingMax => options.max_pings_out = item.integer()?,
+        Limits::WriteDeadline => {
+            options.write_deadline = cx.positive_duration("write_deadline", item);
+        }
+        Limits::WriteTimeout => options.write_timeout = cx.write_timeout(item),
+        Limits::NoFastProducerStall => options.no_fast_producer_stall = item.boolean()?,
+        Limits::DisableSublistCache => options.no_sublist_cache = item.boolean()?,
+        Limits::LameDuckDuration => {
             let duration = item.duration("error parsing lame_duck_duration: ")?;
             if duration.0 < 30_000_000_000 {
                 return Err(item.error(format!(
@@ -238,7 +221,7 @@ fn limits(
             }
             options.lame_duck_duration = duration.to_std();
         }
-        "lame_duck_grace_period" => {
+        Limits::LameDuckGracePeriod => {
             let grace = item.duration("error parsing lame_duck_grace_period: ")?;
             if grace.0 < 0 {
                 let message = "invalid lame_duck_grace_period, needs to be positive";
@@ -246,9 +229,8 @@ fn limits(
             }
             options.lame_duck_grace_period = grace.to_std();
         }
-        _ => return Ok(false),
     }
-    Ok(true)
+    Ok(())
 }
 
 fn too_big(item: Item<'_>) -> ConfigError {
@@ -260,69 +242,125 @@ fn small(item: Item<'_>, least: i64) -> Result<i32, ConfigError> {
     i32::try_from(item.at_least(least)?).map_err(|_| too_big(item))
 }
 
-/// Reads accounts, users and TLS.
-fn security(
-    key: &str,
+fn users(
+    key: Users,
     item: Item<'_>,
     options: &mut Options,
     cx: &mut Cx<'_>,
-) -> Result<bool, ConfigError> {
+) -> Result<(), ConfigError> {
     match key {
-        "mappings" | "maps" => options.mappings = mappings::parse(item, cx),
-        "accounts" => accounts::parse(item, options, cx),
-        "authorization" => authorization::top_level(item, options, cx)?,
-        "console" => options.console = super::console::parse(item, cx)?,
-        "http_authorization" => options.http_authorization = http_authorization::parse(item, cx)?,
-        "no_auth_user" => options.no_auth_user = item.text()?,
-        // These were read before all others.
-        "system_account" | "system" => {}
-        "no_system_account" | "no_system" | "no_sys_acc" => {
-            options.no_system_account = item.boolean()?
-        }
-        "tls" => {
-            (options.tls, options.tls_timeout) = tls::timed_block(item, tls::Context::Client, cx)?;
-        }
-        "allow_non_tls" => options.allow_non_tls = item.boolean()?,
-        _ => return Ok(false),
+        Users::Authorization => authorization::top_level(item, options, cx)?,
+        Users::Accounts => accounts::parse(item, options, cx),
+        Users::NoAuthUser => options.no_auth_user = item.text()?,
+        // This was read before all others.
+        Users::SystemAccount => {}
+        Users::NoSystemAccount => options.no_system_account = item.boolean()?,
+        Users::Mappings => options.mappings = mappings::parse(item, cx),
+        Users::Proxies => options.proxies = Some(operator::proxies(item, cx)?),
     }
-    Ok(true)
+    Ok(())
 }
 
-/// Reads what the server announces about itself.
-fn described(
-    key: &str,
+fn operator_mode(
+    key: OperatorMode,
     item: Item<'_>,
     options: &mut Options,
     cx: &mut Cx<'_>,
-) -> Result<bool, ConfigError> {
+) -> Result<(), ConfigError> {
+    let operator = &mut options.operator;
     match key {
-        "server_tags" => server_tags(item, options)?,
-        "server_metadata" => {
-            let map = item.map_or(|| {
-                format!("error parsing metadata: unsupported type {}", item.type_name())
-            })?;
-            for entry in entries(map) {
-                if let Some(value) = cx.check(entry.text()) {
-                    options.server_metadata.insert(entry.name.to_owned(), value);
-                }
-            }
+        OperatorMode::Operator => operator::operators(item, operator, cx),
+        OperatorMode::TrustedKeys => operator::trusted(item, operator, cx),
+        OperatorMode::Resolver => operator::resolver(item, operator, cx)?,
+        OperatorMode::ResolverPreload => operator::preload(item, operator, cx)?,
+        OperatorMode::ResolverTls => {
+            operator.resolver_tls = Some(tls::block(item, tls::Context::Client, cx)?);
         }
-        "feature_flags" => {
-            let map = item.map_or(|| {
-                format!("error parsing feature flags: unsupported type {}", item.type_name())
-            })?;
-            for entry in entries(map) {
-                let flag = entry.boolean_alone().map_err(|_| {
-                    let (name, got) = (quote(entry.name), entry.type_name());
-                    let what = "error parsing feature flag";
-                    entry.error(format!("{what} {name}: expected bool, got {got}"))
-                })?;
-                options.feature_flags.insert(entry.name.to_owned(), flag);
-            }
-        }
-        _ => return Ok(false),
+        OperatorMode::ResolverPinnedAccounts => operator::pinned(item, operator, cx),
+        OperatorMode::DefaultSentinel => options.default_sentinel = item.string()?.into(),
     }
-    Ok(true)
+    Ok(())
+}
+
+fn servers(
+    key: Servers,
+    item: Item<'_>,
+    options: &mut Options,
+    cx: &mut Cx<'_>,
+) -> Result<(), ConfigError> {
+    match key {
+        Servers::ServerName => options.server_name = item.name_of("server")?,
+        Servers::ServerTags => server_tags(item, options)?,
+        Servers::ServerMetadata => server_metadata(item, options, cx)?,
+        Servers::Cluster => cluster::parse(item, options, cx)?,
+        Servers::Gateway => gateway::parse(item, &mut options.gateway, cx)?,
+        Servers::Leafnodes => leafnode::parse(item, options, cx)?,
+        Servers::JetStream => jetstream::parse(item, options, cx)?,
+        Servers::StoreDir => {
+            if !options.store_dir.is_empty() {
+                return Err(item.error("Duplicate 'store_dir' configuration"));
+            }
+            options.store_dir = item.text()?;
+        }
+        Servers::DefaultJsDomain => default_js_domain(item, options, cx)?,
+        Servers::FeatureFlags => feature_flags(item, options)?,
+    }
+    Ok(())
+}
+
+fn monitoring(
+    key: Monitoring,
+    item: Item<'_>,
+    options: &mut Options,
+    cx: &mut Cx<'_>,
+) -> Result<(), ConfigError> {
+    match key {
+        Monitoring::Http => {
+            Listen { host: options.http_host, port: options.http_port } = listen(item)?;
+        }
+        Monitoring::Https => {
+            Listen { host: options.http_host, port: options.https_port } = listen(item)?;
+        }
+        Monitoring::HttpPort => options.http_port = item.integer()?,
+        Monitoring::HttpsPort => options.https_port = item.integer()?,
+        Monitoring::HttpBasePath => options.http_base_path = item.text()?,
+        Monitoring::HttpAuthorization => {
+            options.http_authorization = http_authorization::parse(item, cx)?;
+        }
+        Monitoring::Console => options.console = super::console::parse(item, cx)?,
+        Monitoring::MaxClosedClients => options.max_closed_clients = item.at_least(0)?,
+        Monitoring::ProfPort => options.prof_port = item.integer()?,
+        Monitoring::ProfBlockRate => options.prof_block_rate = item.integer()?,
+        Monitoring::PidFile => options.pid_file = item.text()?,
+        Monitoring::PortsFileDir => options.ports_file_dir = item.text()?,
+    }
+    Ok(())
+}
+
+fn logging(key: Logging, item: Item<'_>, options: &mut Options) -> Result<(), ConfigError> {
+    match key {
+        Logging::LogFile => options.log_file = item.text()?,
+        Logging::LogfileSizeLimit => options.log_size_limit = item.integer()?,
+        Logging::LogfileMaxNum => options.log_max_files = item.integer()?,
+        Logging::Syslog => options.syslog = item.boolean()?,
+        Logging::RemoteSyslog => options.remote_syslog = item.text()?,
+        Logging::Logtime => options.logtime = item.boolean()?,
+        Logging::LogtimeUtc => options.logtime_utc = item.boolean()?,
+        Logging::Debug => options.debug = item.boolean()?,
+        Logging::Trace => options.trace = item.boolean()?,
+        Logging::TraceVerbose => {
+            options.trace_verbose = item.boolean()?;
+            options.trace = options.trace_verbose;
+        }
+        Logging::TraceHeaders => {
+            options.trace_headers = item.boolean()?;
+            options.trace = options.trace_headers;
+        }
+        Logging::MaxTracedMsgLen => options.max_traced_msg_len = item.integer()?,
+        Logging::ConnectErrorReports => options.connect_error_reports = item.integer()?,
+        Logging::ReconnectErrorReports => options.reconnect_error_reports = item.integer()?,
+    }
+    Ok(())
 }
 
 /// Reads tags; makes them lower-case and removes repeats, but keeps their order.
@@ -347,48 +385,34 @@ fn server_tags(item: Item<'_>, options: &mut Options) -> Result<(), ConfigError>
     Ok(())
 }
 
-/// Reads the keys of subsystems. Returns whether `key` is one of them.
-fn subsystem(
-    key: &str,
+fn server_metadata(
     item: Item<'_>,
     options: &mut Options,
     cx: &mut Cx<'_>,
-) -> Result<bool, ConfigError> {
-    let operator = &mut options.operator;
-    match key {
-        "store_dir" | "storedir" => {
-            if !options.store_dir.is_empty() {
-                return Err(item.error("Duplicate 'store_dir' configuration"));
-            }
-            options.store_dir = item.text()?;
+) -> Result<(), ConfigError> {
+    let map =
+        item.map_or(|| format!("error parsing metadata: unsupported type {}", item.type_name()))?;
+    for entry in entries(map) {
+        if let Some(value) = cx.check(entry.text()) {
+            options.server_metadata.insert(entry.name.to_owned(), value);
         }
-        "jetstream" => jetstream::parse(item, options, cx)?,
-        "cluster" => cluster::parse(item, options, cx)?,
-        "gateway" => gateway::parse(item, &mut options.gateway, cx)?,
-        "leaf" | "leafnodes" => leafnode::parse(item, options, cx)?,
-        "websocket" | "ws" => websocket::parse(item, &mut options.websocket, cx)?,
-        "mqtt" => mqtt::parse(item, &mut options.mqtt, cx)?,
-        "default_js_domain" => default_js_domain(item, options, cx)?,
-        "operator" | "operators" | "roots" | "root" | "root_operators" | "root_operator" => {
-            operator::operators(item, operator, cx)
-        }
-        "resolver" | "account_resolver" | "accounts_resolver" => {
-            operator::resolver(item, operator, cx)?
-        }
-        "resolver_tls" => operator.resolver_tls = Some(tls::block(item, tls::Context::Client, cx)?),
-        "resolver_pinned_accounts" => operator::pinned(item, operator, cx),
-        "resolver_preload" => operator::preload(item, operator, cx)?,
-        "trusted" | "trusted_keys" => operator::trusted(item, operator, cx),
-        "proxies" => options.proxies = Some(operator::proxies(item, cx)?),
-        "ocsp" => options.ocsp = Some(operator::ocsp(item, cx)?),
-        // Without a block that checks peers by OCSP, the cache has no effect.
-        "ocsp_cache" => options.ocsp_cache = Some(operator::ocsp_cache(item)?),
-        "prof_port" => options.prof_port = item.integer()?,
-        "prof_block_rate" => options.prof_block_rate = item.integer()?,
-        "default_sentinel" => options.default_sentinel = item.string()?.into(),
-        _ => return Ok(false),
     }
-    Ok(true)
+    Ok(())
+}
+
+/// Keeps unknown flags, too: a reload refuses to change any of them.
+fn feature_flags(item: Item<'_>, options: &mut Options) -> Result<(), ConfigError> {
+    let map = item
+        .map_or(|| format!("error parsing feature flags: unsupported type {}", item.type_name()))?;
+    for entry in entries(map) {
+        let flag = entry.boolean_alone().map_err(|_| {
+            let (name, got) = (quote(entry.name), entry.type_name());
+            let what = "error parsing feature flag";
+            entry.error(format!("{what} {name}: expected bool, got {got}"))
+        })?;
+        options.feature_flags.insert(entry.name.to_owned(), flag);
+    }
+    Ok(())
 }
 
 fn default_js_domain(

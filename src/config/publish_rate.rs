@@ -2,6 +2,7 @@
 
 use super::go::Plain;
 use super::read::{ConfigError, Item, entries};
+use super::schema::PublishRate;
 use crate::conf::ValueKind;
 use crate::model::Rate;
 
@@ -11,7 +12,7 @@ pub(super) fn parse(item: Item<'_>) -> Result<Rate, ConfigError> {
         item.map_or(|| format!("Expected publish_rate to be a map, got {}", item.type_name()))?;
     // The language reads the suffix `m` as millions, so a bare `1m` cannot be told from 1000000.
     let is_ambiguous = |entry: &Item<'_>| {
-        entry.key() == "burst"
+        PublishRate::find(&entry.key()) == Some(PublishRate::Burst)
             && matches!(entry.kind(), ValueKind::Integer(n @ 1..) if n % 1_000_000 == 0)
     };
     if let Some(burst) = entries(map).find(is_ambiguous) {

@@ -2,6 +2,7 @@
 
 use super::go::{quote, type_name};
 use super::read::{ConfigError, Cx, Item, entries, secs};
+use super::schema;
 use crate::base::Env;
 use crate::conf::ValueKind;
 use crate::tls::options::{CertPair, HANDSHAKE_FIRST_FALLBACK, OcspPeer};
@@ -72,21 +73,22 @@ pub(super) fn check_loadable(env: &Env, options: &TlsOptions) -> Result<(), Stri
 }
 
 fn parse(item: Item<'_>, context: Context, cx: &mut Cx<'_>) -> Result<TlsOptions, ConfigError> {
+    use schema::Tls as Key;
     let map = item.map()?;
     let mut tls = TlsOptions::default();
     let mut insecure = Vec::new();
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "cert_file" => tls.cert_file = file(entry, "cert_file")?,
-            "key_file" => tls.key_file = file(entry, "key_file")?,
-            "ca_file" => tls.ca_file = file(entry, "ca_file")?,
-            "insecure" => tls.insecure = switch(entry, "insecure")?,
-            "verify" => tls.verify = switch(entry, "verify")?,
-            "verify_and_map" => {
+        match Key::find(&entry.key()) {
+            Some(Key::CertFile) => tls.cert_file = file(entry, "cert_file")?,
+            Some(Key::KeyFile) => tls.key_file = file(entry, "key_file")?,
+            Some(Key::CaFile) => tls.ca_file = file(entry, "ca_file")?,
+            Some(Key::Insecure) => tls.insecure = switch(entry, "insecure")?,
+            Some(Key::Verify) => tls.verify = switch(entry, "verify")?,
+            Some(Key::VerifyAndMap) => {
                 tls.map = switch(entry, "verify_and_map")?;
                 tls.verify |= tls.map;
             }
-            "verify_cert_and_check_known_urls" => {
+            Some(Key::VerifyCertAndCheckKnownUrls) => {
                 tls.check_known_urls = switch(entry, "verify_cert_and_check_known_urls")?;
                 if tls.check_known_urls && context == Context::Client {
                     let message = "verify_cert_and_check_known_urls not supported in this context";
@@ -94,38 +96,38 @@ fn parse(item: Item<'_>, context: Context, cx: &mut Cx<'_>) -> Result<TlsOptions
                 }
                 tls.verify |= tls.check_known_urls;
             }
-            "allow_insecure_cipher_suites" => {
+            Some(Key::AllowInsecureCipherSuites) => {
                 tls.allow_insecure_ciphers = switch(entry, "allow_insecure_cipher_suites")?;
             }
-            "cipher_suites" => tls.cipher_suites = cipher_suites(entry, &mut insecure)?,
-            "curve_preferences" => tls.curve_preferences = curve_preferences(entry)?,
-            "timeout" => {
+            Some(Key::CipherSuites) => tls.cipher_suites = cipher_suites(entry, &mut insecure)?,
+            Some(Key::CurvePreferences) => tls.curve_preferences = curve_preferences(entry)?,
+            Some(Key::Timeout) => {
                 let prefix = "error parsing tls config, 'timeout' ";
                 let seconds = entry.timeout(prefix)?;
                 tls.timeout = (seconds != 0.0).then(|| secs(seconds));
             }
-            "connection_rate_limit" => {
+            Some(Key::ConnectionRateLimit) => {
                 tls.rate_limit = entry.integer().map_err(|_| {
                     entry.error("error parsing tls config, 'connection_rate_limit' wrong type")
                 })?;
             }
-            "pinned_certs" => pinned_certs(entry, &mut tls)?,
-            "handshake_first" | "first" | "immediate" => handshake_first(entry, &mut tls)?,
-            "certs" | "certificates" => tls.certs = certs(entry, item)?,
-            "min_version" => tls.min_version = min_version(entry)?,
-            "ocsp_peer" => tls.ocsp_peer = ocsp_peer(entry, item)?,
-            "cert_store" => cert_store(entry)?,
-            "cert_match_by" => cert_match_by(entry)?,
-            "cert_match" => {
+            Some(Key::PinnedCerts) => pinned_certs(entry, &mut tls)?,
+            Some(Key::HandshakeFirst) => handshake_first(entry, &mut tls)?,
+            Some(Key::Certs) => tls.certs = certs(entry, item)?,
+            Some(Key::MinVersion) => tls.min_version = min_version(entry)?,
+            Some(Key::OcspPeer) => tls.ocsp_peer = ocsp_peer(entry, item)?,
+            Some(Key::CertStore) => cert_store(entry)?,
+            Some(Key::CertMatchBy) => cert_match_by(entry)?,
+            Some(Key::CertMatch) => {
                 non_empty(entry, "expected 'cert_match' to be a valid non-empty string")?;
                 later(entry, "cert_match", &mut tls, cx);
             }
-            "ca_certs_match" => ca_certs_match(entry)?,
-            "cert_match_skip_invalid" => {
+            Some(Key::CaCertsMatch) => ca_certs_match(entry)?,
+            Some(Key::CertMatchSkipInvalid) => {
                 let message = "expected 'cert_match_skip_invalid' to be a boolean";
                 entry.boolean().map_err(|_| entry.error(message))?;
             }
-            _ => {
+            None => {
                 let name = quote(entry.name);
                 return Err(entry.error(format!("error parsing tls config, unknown field {name}")));
             }
@@ -264,15 +266,16 @@ fn cert_pair(
     item: Item<'_>,
     unsupported: impl Fn(&str) -> String,
 ) -> Result<CertPair, ConfigError> {
+    use schema::Certificate as Key;
     let mut pair = CertPair::default();
     let mut last = item;
     for entry in entries(item.map_or(|| unsupported(item.type_name()))?) {
         let file = entry.text().map_err(|_| entry.error(unsupported(entry.type_name())))?;
-        match entry.name {
-            "cert_file" => pair.cert_file = file,
-            "key_file" => pair.key_file = file,
-            name => {
-                let name = quote(name);
+        match Key::find(entry.name) {
+            Some(Key::CertFile) => pair.cert_file = file,
+            Some(Key::KeyFile) => pair.key_file = file,
+            None => {
+                let name = quote(entry.name);
                 let message = format!("error parsing tls certs config, unknown field {name}");
                 return Err(entry.error(message));
             }
@@ -330,6 +333,7 @@ fn ca_certs_match(entry: Item<'_>) -> Result<(), ConfigError> {
 
 /// Reads `ocsp_peer`; `None` unless peers must be checked.
 fn ocsp_peer(entry: Item<'_>, block: Item<'_>) -> Result<Option<OcspPeer>, ConfigError> {
+    use schema::OcspPeer as Key;
     let mut peer = OcspPeer::default();
     let map = match entry.kind() {
         ValueKind::Bool(verify) => return Ok(verify.then_some(peer)),
@@ -352,12 +356,13 @@ fn ocsp_peer(entry: Item<'_>, block: Item<'_>) -> Result<Option<OcspPeer>, Confi
                 quote(field.name)
             )))
         };
+        let key = Key::find(&field.key());
         let switch = || field.boolean().map_err(|_| generic());
         let time = |time: &mut Duration| {
             let prefix = "error parsing tls peer config, conversion error: ";
             let wrong = format!("{prefix}unexpected type");
             let seconds = field.seconds(prefix, &wrong).map_err(|e| {
-                let skew = field.key() == "allowed_clockskew";
+                let skew = key == Some(Key::AllowedClockskew);
                 error(if skew { field.error(&*wrong) } else { e })
             })?;
             if seconds >= 0.0 {
@@ -365,15 +370,15 @@ fn ocsp_peer(entry: Item<'_>, block: Item<'_>) -> Result<Option<OcspPeer>, Confi
             }
             Ok(())
         };
-        match field.key().as_str() {
-            "verify" => verify = switch()?,
-            "warn_only" => peer.warn_only = switch()?,
-            "unknown_is_good" => peer.unknown_is_good = switch()?,
-            "allow_when_ca_unreachable" => peer.allow_when_ca_unreachable = switch()?,
-            "allowed_clockskew" => time(&mut peer.allowed_clockskew)?,
-            "ca_timeout" => time(&mut peer.ca_timeout)?,
-            "cache_ttl_when_next_update_unset" => time(&mut peer.ttl)?,
-            _ => return Err(generic()),
+        match key {
+            Some(Key::Verify) => verify = switch()?,
+            Some(Key::WarnOnly) => peer.warn_only = switch()?,
+            Some(Key::UnknownIsGood) => peer.unknown_is_good = switch()?,
+            Some(Key::AllowWhenCaUnreachable) => peer.allow_when_ca_unreachable = switch()?,
+            Some(Key::AllowedClockskew) => time(&mut peer.allowed_clockskew)?,
+            Some(Key::CaTimeout) => time(&mut peer.ca_timeout)?,
+            Some(Key::CacheTtlWhenNextUpdateUnset) => time(&mut peer.ttl)?,
+            None => return Err(generic()),
         }
     }
     Ok(verify.then_some(peer))

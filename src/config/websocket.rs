@@ -1,7 +1,7 @@
 //! The `websocket {}` block.
 
-use super::read::{ConfigError, Cx, Item, entries};
-use super::{Secret, authorization, listener, tls};
+use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
+use super::{Secret, authorization, schema, tls};
 use crate::base::duration::GoDuration;
 use crate::conf::ValueKind;
 use crate::tls::TlsOptions;
@@ -70,33 +70,35 @@ pub(super) fn parse(
 }
 
 fn field(entry: Item<'_>, ws: &mut WebsocketOptions, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
-    match entry.key().as_str() {
-        _ if listener::read_address(entry, &mut ws.host, &mut ws.port)? => {}
-        "advertise" => ws.advertise = entry.text()?,
-        "no_tls" => ws.no_tls = entry.boolean()?,
-        "tls" => ws.tls = Some(tls::block(entry, tls::Context::Client, cx)?),
-        "same_origin" => ws.same_origin = entry.boolean()?,
-        "allowed_origins" | "allowed_origin" | "allow_origins" | "allow_origin" | "origins"
-        | "origin" => {
+    use schema::Websocket as Key;
+    match Key::find(&entry.key()) {
+        Some(Key::Listen) => Listen { host: ws.host, port: ws.port } = listen(entry)?,
+        Some(Key::Host) => ws.host = entry.text()?,
+        Some(Key::Port) => ws.port = entry.integer()?,
+        Some(Key::Advertise) => ws.advertise = entry.text()?,
+        Some(Key::NoTls) => ws.no_tls = entry.boolean()?,
+        Some(Key::Tls) => ws.tls = Some(tls::block(entry, tls::Context::Client, cx)?),
+        Some(Key::SameOrigin) => ws.same_origin = entry.boolean()?,
+        Some(Key::AllowedOrigins) => {
             ws.allowed_origins = cx.strings("allowed origins", entry).unwrap_or_default();
         }
-        "handshake_timeout" => ws.handshake_timeout = handshake_timeout(entry)?,
-        "compress" | "compression" => ws.compression = entry.boolean()?,
-        "authorization" | "authentication" => {
+        Some(Key::HandshakeTimeout) => ws.handshake_timeout = handshake_timeout(entry)?,
+        Some(Key::Compression) => ws.compression = entry.boolean()?,
+        Some(Key::Authorization) => {
             let auth = authorization::simple_block(entry, cx)?;
             ws.username = auth.user;
             ws.password = auth.pass.into();
             ws.token = auth.token.into();
             ws.auth_timeout = auth.timeout;
         }
-        "jwt_cookie" => ws.jwt_cookie = entry.text()?,
-        "user_cookie" => ws.username_cookie = entry.text()?,
-        "pass_cookie" => ws.password_cookie = entry.text()?,
-        "token_cookie" => ws.token_cookie = entry.text()?,
-        "no_auth_user" => ws.no_auth_user = entry.text()?,
-        "headers" => headers(entry, ws, cx)?,
-        "ping_interval" => ws.ping_interval = cx.duration("ping_interval", entry).to_std(),
-        _ => cx.unknown(entry),
+        Some(Key::JwtCookie) => ws.jwt_cookie = entry.text()?,
+        Some(Key::UserCookie) => ws.username_cookie = entry.text()?,
+        Some(Key::PassCookie) => ws.password_cookie = entry.text()?,
+        Some(Key::TokenCookie) => ws.token_cookie = entry.text()?,
+        Some(Key::NoAuthUser) => ws.no_auth_user = entry.text()?,
+        Some(Key::Headers) => headers(entry, ws, cx)?,
+        Some(Key::PingInterval) => ws.ping_interval = cx.duration("ping_interval", entry).to_std(),
+        None => cx.unknown(entry),
     }
     Ok(())
 }

@@ -107,10 +107,11 @@ impl<'a> Sharings<'a> {
         let claims = &known.claims;
         let body = &claims.body;
         let imports = known.imports().filter(|(one, token)| self.may_import(known, one, *token));
+        let exports = self.exports(known).map(|one| self.export(&claims.subject, &one));
         AccountOptions {
             name: claims.subject.clone(),
             nkey: claims.subject.clone(),
-            exports: self.exports(known).map(|one| self.export(&claims.subject, &one)).collect(),
+            exports: without_results_as_requests(exports.collect()),
             imports: imports.map(|(one, _)| import(one)).collect(),
             mappings: mappings(&body.mappings),
             limits: AccountLimits {
@@ -216,6 +217,25 @@ impl<'a> Sharings<'a> {
         let kind = usize::from(export.kind == Sharing::Service);
         self.offers.get(exporter).map(|offer| offer.holders[kind].clone()).unwrap_or_default()
     }
+}
+
+/// Turns off measurements whose results would be requests to their own service or an earlier one.
+/// A configuration with those is refused; upstream accepts such claims, and does not measure.
+fn without_results_as_requests(mut exports: Vec<accounts::Export>) -> Vec<accounts::Export> {
+    let is_measured =
+        |one: &accounts::Export| matches!(one.kind, ExportKind::Service { latency: Some(_), .. });
+    if !exports.iter().any(is_measured) {
+        return exports;
+    }
+    let indexed = accounts::Exports::new(&exports);
+    for (at, export) in exports.iter_mut().enumerate() {
+        if let ExportKind::Service { latency, .. } = &mut export.kind {
+            latency.take_if(|latency| {
+                indexed.covering(true, &latency.subject).is_some_and(|(other, _)| other <= at)
+            });
+        }
+    }
+    exports
 }
 
 /// In claims, a negative number means no limit.

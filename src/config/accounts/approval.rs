@@ -1,7 +1,9 @@
 //! Checks that exports allow imports and that imports form no cycle. The same rules apply to
 //! configured accounts and JWT accounts.
 
-use super::{AccountOptions, Export, ExportKind, Import, ImportKind, ImportedSubjects};
+use super::{
+    AccountOptions, Export, ExportKind, Import, ImportKind, ImportedSubjects, ServiceResponse,
+};
 use crate::ds::covers::Covers;
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
@@ -57,9 +59,18 @@ pub struct Exports {
 }
 
 impl Exports {
-    /// Copies and indexes these exports.
-    pub fn new(all: &[Export]) -> Self {
-        Self { all: all.to_vec(), index: Covers::new(all.iter().map(|export| &*export.subject)) }
+    /// Copies and indexes these exports. Those of one kind and subject become one.
+    pub fn new(listed: &[Export]) -> Self {
+        let (mut all, mut places) = (Vec::<Export>::new(), HashMap::new());
+        for export in listed {
+            let at = *places.entry((export.is_service(), &*export.subject)).or_insert(all.len());
+            match all.get_mut(at) {
+                Some(earlier) => earlier.merge(export),
+                None => all.push(export.clone()),
+            }
+        }
+        let index = Covers::new(all.iter().map(|export| &*export.subject));
+        Self { all, index }
     }
 
     /// The service or stream export that covers `subject`, with its position: one of exactly that
@@ -90,6 +101,30 @@ impl Export {
     /// Whether this is a service, not a stream.
     pub fn is_service(&self) -> bool {
         self.kind != ExportKind::Stream
+    }
+
+    /// Adds a later export of the same kind and subject, by upstream's rules. An export for
+    /// everybody lifts no restriction of the other one, in either order.
+    fn merge(&mut self, later: &Self) {
+        if later.accounts.is_some() || later.account_token_position > 0 {
+            self.account_token_position = later.account_token_position;
+        }
+        if let Some(more) = &later.accounts {
+            self.accounts.get_or_insert_default().extend_from_slice(more);
+        }
+        let mut kind = later.kind.clone();
+        if let ExportKind::Service { response, latency, allow_trace, .. } = &mut kind
+            && let ExportKind::Service {
+                response: was, latency: measured, allow_trace: traced, ..
+            } = &mut self.kind
+        {
+            if *response == ServiceResponse::Singleton {
+                *response = *was;
+            }
+            *latency = latency.take().or(measured.take());
+            *allow_trace |= *traced;
+        }
+        self.kind = kind;
     }
 
     /// Whether the account `importer` may import `subject`, which the export covers.

@@ -4,6 +4,7 @@ use super::{Export, ExportKind, ServiceLatency, ServiceResponse};
 use crate::conf::ValueKind;
 use crate::config::go::{Plain, parse_int, quote};
 use crate::config::read::{ConfigError, Cx, Item, entries};
+use crate::config::schema;
 use std::time::Duration;
 
 /// Reads a list of exports.
@@ -60,13 +61,14 @@ fn export(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Option<Export>, ConfigError
 }
 
 fn field<'a>(entry: Item<'a>, draft: &mut Draft<'a>, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
+    use schema::Export as Key;
     let value = || quote(&Plain(entry.value).to_string());
     let only_service = |draft: &Draft<'_>, what: &str| match draft.stream {
         Some(_) => Err(entry.error(format!("Detected {what} directive on non-service"))),
         None => Ok(()),
     };
-    match entry.key().as_str() {
-        "stream" => {
+    match Key::find(&entry.key()) {
+        Some(Key::Stream) => {
             if draft.service.is_some() {
                 let message = format!("Detected stream {} but already saw a service", value());
                 return Err(entry.error(message));
@@ -76,14 +78,14 @@ fn field<'a>(entry: Item<'a>, draft: &mut Draft<'a>, cx: &mut Cx<'_>) -> Result<
             }
             draft.stream = Some(subject(entry, "stream")?);
         }
-        "service" => {
+        Some(Key::Service) => {
             if draft.stream.is_some() {
                 let message = format!("Detected service {} but already saw a stream", value());
                 return Err(entry.error(message));
             }
             draft.service = Some(subject(entry, "service")?);
         }
-        "response" | "response_type" => {
+        Some(Key::ResponseType) => {
             if draft.response.is_some() {
                 return Err(entry.error("Duplicate response type definition"));
             }
@@ -91,7 +93,7 @@ fn field<'a>(entry: Item<'a>, draft: &mut Draft<'a>, cx: &mut Cx<'_>) -> Result<
             draft.response = Some(response(entry)?);
             only_service(draft, "response")?;
         }
-        "threshold" | "response_threshold" | "response_max_time" | "response_time" => {
+        Some(Key::ResponseThreshold) => {
             if draft.threshold.is_some() {
                 return Err(entry.error("Duplicate response threshold detected"));
             }
@@ -105,21 +107,21 @@ fn field<'a>(entry: Item<'a>, draft: &mut Draft<'a>, cx: &mut Cx<'_>) -> Result<
             draft.threshold = Some(threshold.to_std());
             only_service(draft, "response")?;
         }
-        "accounts" => draft.accounts = Some(entry.string_list()?),
-        "latency" => {
+        Some(Key::Accounts) => draft.accounts = Some(entry.string_list()?),
+        Some(Key::Latency) => {
             draft.service_only.push(("latency", entry));
             draft.latency = Some(latency(entry)?);
             only_service(draft, "latency")?;
         }
-        "account_token_position" => {
+        Some(Key::AccountTokenPosition) => {
             draft.position = u32::try_from(entry.integer()?).unwrap_or(u32::MAX);
         }
-        "allow_trace" => {
+        Some(Key::AllowTrace) => {
             draft.allow_trace = Some(entry.boolean()?);
             draft.service_only.push(("allow_trace", entry));
             only_service(draft, "allow_trace")?;
         }
-        _ => cx.unknown(entry),
+        None => cx.unknown(entry),
     }
     Ok(())
 }
@@ -143,6 +145,7 @@ fn response(entry: Item<'_>) -> Result<ServiceResponse, ConfigError> {
 }
 
 fn latency(item: Item<'_>) -> Result<ServiceLatency, ConfigError> {
+    use schema::Latency as Key;
     let map = match item.kind() {
         ValueKind::String(subject) => {
             return Ok(ServiceLatency { sampling: 100, subject: subject.clone() });
@@ -155,16 +158,22 @@ fn latency(item: Item<'_>) -> Result<ServiceLatency, ConfigError> {
             )));
         }
     };
-    let find = |name: &str| entries(map).find(|entry| entry.name == name);
-    let sampling = find("sampling").map_or(Ok(100), sampling)?;
-    let Some(subject) = find("subject") else {
+    let (mut subject, mut percent) = (None, 100);
+    for entry in entries(map) {
+        match Key::find(entry.name) {
+            Some(Key::Subject) => subject = Some(entry),
+            Some(Key::Sampling) => percent = sampling(entry)?,
+            None => {}
+        }
+    }
+    let Some(subject) = subject else {
         return Err(item.error("Latency subject required, but missing"));
     };
     // Upstream prints the type of its own variable here.
     let text = subject
         .text()
         .map_err(|_| subject.error("Expected latency subject to be a string, got string"))?;
-    Ok(ServiceLatency { sampling, subject: text })
+    Ok(ServiceLatency { sampling: percent, subject: text })
 }
 
 fn sampling(item: Item<'_>) -> Result<i32, ConfigError> {

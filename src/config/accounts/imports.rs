@@ -3,6 +3,7 @@
 use super::{Import, ImportKind};
 use crate::config::go::quote;
 use crate::config::read::{ConfigError, Cx, Item, entries};
+use crate::config::schema;
 
 /// Reads a list of imports.
 pub(super) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<Import>, ConfigError> {
@@ -75,15 +76,16 @@ fn import(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Option<Import>, ConfigError
 }
 
 fn field<'a>(entry: Item<'a>, draft: &mut Draft<'a>, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
+    use schema::Import as Key;
     let non_stream = "Detected allow_trace directive on a non-stream";
-    match entry.key().as_str() {
-        "stream" => {
+    match Key::find(&entry.key()) {
+        Some(Key::Stream) => {
             if draft.service.is_some() {
                 return Err(entry.error("Detected stream but already saw a service"));
             }
             draft.stream = Some(source(entry, "Stream", cx)?);
         }
-        "service" => {
+        Some(Key::Service) => {
             if draft.stream.is_some() {
                 return Err(entry.error("Detected service but already saw a stream"));
             }
@@ -92,37 +94,38 @@ fn field<'a>(entry: Item<'a>, draft: &mut Draft<'a>, cx: &mut Cx<'_>) -> Result<
             }
             draft.service = Some(source(entry, "Service", cx)?);
         }
-        "prefix" => {
+        Some(Key::Prefix) => {
             draft.prefix = entry.text()?;
         }
-        "to" => {
+        Some(Key::To) => {
             draft.to = entry.text()?;
             if draft.stream.is_some() && !draft.prefix.is_empty() {
                 let message = "Stream import can not have a 'prefix' and a 'to' property";
                 return Err(entry.error(message));
             }
         }
-        "share" => draft.share = entry.boolean()?,
-        "allow_trace" => {
+        Some(Key::Share) => draft.share = entry.boolean()?,
+        Some(Key::AllowTrace) => {
             if draft.service.is_some() {
                 return Err(entry.error(non_stream));
             }
             draft.allow_trace = Some((entry.boolean()?, Some(entry)));
         }
-        _ => cx.unknown(entry),
+        None => cx.unknown(entry),
     }
     Ok(())
 }
 
 fn source(item: Item<'_>, what: &str, cx: &mut Cx<'_>) -> Result<Source, ConfigError> {
+    use schema::ImportSource as Key;
     let map =
         item.map_or(|| format!("{what} entry should be an account map, got {}", item.type_name()))?;
     let mut source = Source { account: String::new(), subject: String::new() };
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "account" => source.account = cx.check(entry.text()).unwrap_or_default(),
-            "subject" => source.subject = cx.check(entry.text()).unwrap_or_default(),
-            _ => cx.unknown(entry),
+        match Key::find(&entry.key()) {
+            Some(Key::Account) => source.account = cx.check(entry.text()).unwrap_or_default(),
+            Some(Key::Subject) => source.subject = cx.check(entry.text()).unwrap_or_default(),
+            None => cx.unknown(entry),
         }
     }
     match source.account.is_empty() || source.subject.is_empty() {

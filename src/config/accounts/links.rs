@@ -1,7 +1,7 @@
 //! Checks that exports and imports name existing accounts and valid subjects, and that an export
 //! allows each import.
 
-use super::{Approvals, Export, ExportKind, Import, ImportKind, ServiceResponse};
+use super::{AccountOptions, Approvals, Export, ExportKind, Import, ImportKind, ServiceResponse};
 use crate::config::go::quote;
 use crate::config::options::Options;
 use crate::config::read::{Cx, Item};
@@ -18,12 +18,15 @@ pub(super) fn check(item: Item<'_>, options: &Options, cx: &mut Cx<'_>) {
             cx.error(item.error(message));
         }
     };
-    let is_stream = |export: &&Export| export.kind == ExportKind::Stream;
-    for export in accounts().flat_map(|a| &a.exports).filter(is_stream) {
-        check_export(export, "stream", known).for_each(|e| report(Some(e)));
-    }
-    for export in accounts().flat_map(|a| &a.exports).filter(|e| !is_stream(e)) {
-        check_export(export, "service", known).for_each(|e| report(Some(e)));
+    for what in ["stream", "service"] {
+        for AccountOptions { exports, .. } in accounts() {
+            for (at, export) in exports.iter().enumerate() {
+                if export.is_service() == (what == "service") {
+                    check_export(export, &exports[..=at], what, known)
+                        .for_each(|e| report(Some(e)));
+                }
+            }
+        }
     }
     let mut approvals = Approvals::new(&options.accounts);
     for what in ["stream", "service"] {
@@ -42,8 +45,10 @@ pub(super) fn check(item: Item<'_>, options: &Options, cx: &mut Cx<'_>) {
     }
 }
 
+/// `so_far` are the account's exports up to and with this one.
 fn check_export<'a>(
     export: &'a Export,
+    so_far: &[Export],
     what: &'a str,
     known: impl Fn(&str) -> bool + 'a,
 ) -> impl Iterator<Item = String> + 'a {
@@ -51,26 +56,35 @@ fn check_export<'a>(
     let missing = names
         .filter(move |name| !known(name.as_str()))
         .map(move |name| format!("{} account not defined for {what} export", quote(name)));
-    missing.chain(export_problem(export))
+    missing.chain(export_problem(export, so_far))
 }
 
 /// Like upstream, does not check the subject of the export itself.
-fn export_problem(export: &Export) -> Option<String> {
+fn export_problem(export: &Export, so_far: &[Export]) -> Option<String> {
     let name = quote(&export.subject);
     let position = export.account_token_position as usize;
     if position > 0 && subject::token_at(export.subject.as_bytes(), position) != b"*" {
         let what = if export.kind == ExportKind::Stream { "stream" } else { "service" };
         return Some(format!("Error adding {what} export {name}: sublist: invalid subject"));
     }
-    let ExportKind::Service { latency: Some(latency), response, .. } = &export.kind else {
-        return None;
-    };
+    let ExportKind::Service { latency: Some(latency), .. } = &export.kind else { return None };
     let to = &latency.subject;
-    let problem = match response {
-        _ if !subject::is_valid_publish_subject(to.as_bytes()) => "invalid publish subject",
-        ServiceResponse::Singleton => return None,
-        _ => "bad service response type",
+    // A service would get the results as requests. Upstream accepts that of a later export.
+    let gets_results = |other: &Export| {
+        other.is_service() && subject::subset_match(to.as_bytes(), other.subject.as_bytes())
     };
+    let has_many_responses = |other: &Export| {
+        let ExportKind::Service { response, .. } = other.kind else { return false };
+        other.subject == export.subject && response != ServiceResponse::Singleton
+    };
+    let problem =
+        if !subject::is_valid_publish_subject(to.as_bytes()) || so_far.iter().any(gets_results) {
+            "invalid publish subject"
+        } else if so_far.iter().any(has_many_responses) {
+            "bad service response type"
+        } else {
+            return None;
+        };
     let to = quote(to);
     Some(format!("Error adding service latency sampling for {name} on subject {to}: {problem}"))
 }

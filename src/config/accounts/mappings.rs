@@ -4,6 +4,7 @@ use super::{MapDest, Mapping};
 use crate::conf::ValueKind;
 use crate::config::go::{Plain, parse_int, quote};
 use crate::config::read::{ConfigError, Cx, Item, entries};
+use crate::config::schema;
 use crate::wire::subject;
 use crate::wire::transform::{Transform, validate_mapping};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,18 +70,19 @@ pub(in crate::config) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Vec<Mapping> 
 
 /// Reads one destination with its weight. Go: parseAccountMapDest.
 fn dest(item: Item<'_>) -> Result<MapDest, ConfigError> {
+    use schema::Mapping as Key;
     let map = item.map_or(|| "Expected an entry for the mapping destination".to_owned())?;
     let mut dest = MapDest::default();
     let mut weighted = false;
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "dest" | "destination" => dest.subject = entry.reported_at(item).text()?,
-            "weight" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Destination) => dest.subject = entry.reported_at(item).text()?,
+            Some(Key::Weight) => {
                 dest.weight = weight(entry)?;
                 weighted = true;
             }
-            "cluster" => dest.cluster = entry.reported_at(item).text()?,
-            _ => {
+            Some(Key::Cluster) => dest.cluster = entry.reported_at(item).text()?,
+            None => {
                 let name = quote(entry.name);
                 return Err(entry.error(format!("Unknown field {name} for mapping destination")));
             }

@@ -10,6 +10,7 @@ use crate::config::keys::{self, Role};
 use crate::config::options::Options;
 use crate::config::publish_rate;
 use crate::config::read::{ConfigError, Cx, Item, entries};
+use crate::config::schema;
 use crate::wire::subject;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -105,10 +106,11 @@ fn account(
 }
 
 fn fields<'a>(map: &'a Map, account: &mut AccountOptions, cx: &mut Cx<'_>) -> Option<Users<'a>> {
+    use schema::Account as Key;
     let mut found = None;
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "nkey" => match entry.string() {
+        match Key::find(&entry.key()) {
+            Some(Key::Nkey) => match entry.string() {
                 Ok(nkey) if keys::is_public(Role::Account, nkey) => account.nkey = nkey.to_owned(),
                 _ => {
                     let value = Plain(entry.value).to_string();
@@ -121,40 +123,40 @@ fn fields<'a>(map: &'a Map, account: &mut AccountOptions, cx: &mut Cx<'_>) -> Op
                     cx.error(entry.error(message));
                 }
             },
-            "imports" => {
+            Some(Key::Imports) => {
                 account.imports = cx.check_with(|cx| imports::parse(entry, cx)).unwrap_or_default();
             }
-            "exports" => {
+            Some(Key::Exports) => {
                 account.exports = cx.check_with(|cx| exports::parse(entry, cx)).unwrap_or_default();
             }
-            "jetstream" => {
+            Some(Key::JetStream) => {
                 account.jetstream = cx.check_with(|cx| jetstream(entry, cx)).flatten();
             }
-            "users" if !matches!(entry.kind(), ValueKind::Array(_)) => {
+            Some(Key::Users) if !matches!(entry.kind(), ValueKind::Array(_)) => {
                 let got = Plain(entry.value);
                 let message = format!("Expected users field to be an array, got {got}");
                 cx.error(entry.placeless(message));
             }
-            "users" => {
+            Some(Key::Users) => {
                 if let Some((nkeys, users)) = cx.check_with(|cx| authorization::users(entry, cx)) {
                     found = Some(Users { item: entry, nkeys, users });
                 }
             }
-            "default_permissions" => {
+            Some(Key::DefaultPermissions) => {
                 account.default_permissions =
                     cx.check_with(|cx| authorization::permissions(entry, cx)).map(Arc::new);
             }
-            "mappings" | "maps" => {
+            Some(Key::Mappings) => {
                 account.mappings = mappings::parse(entry, cx);
             }
-            "limits" => {
+            Some(Key::Limits) => {
                 account.limits = cx.check_with(|cx| limits(entry, cx)).unwrap_or_default();
             }
-            "publish_rate" => account.publish_rate = cx.check(publish_rate::parse(entry)),
-            "msg_trace" | "trace_dest" => {
+            Some(Key::PublishRate) => account.publish_rate = cx.check(publish_rate::parse(entry)),
+            Some(Key::MsgTrace) => {
                 account.trace = cx.check_with(|cx| trace(entry, cx)).unwrap_or_default();
             }
-            _ => cx.unknown(entry),
+            None => cx.unknown(entry),
         }
     }
     found
@@ -162,19 +164,18 @@ fn fields<'a>(map: &'a Map, account: &mut AccountOptions, cx: &mut Cx<'_>) -> Op
 
 /// Reads the account's limits. Go: parseAccountLimits.
 fn limits(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AccountLimits, ConfigError> {
+    use schema::AccountLimits as Key;
     let map = item.map_or(|| {
         format!("Expected account limits to be a map/struct, got {}", Plain(item.value))
     })?;
     let mut limits = AccountLimits::default();
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "max_connections" | "max_conn" => limits.max_connections = cx.check(entry.integer()),
-            "max_subscriptions" | "max_subs" => {
-                limits.max_subscriptions = cx.check(entry.integer())
-            }
-            "max_payload" | "max_pay" => limits.max_payload = cx.check(entry.integer()),
-            "max_leafnodes" | "max_leafs" => limits.max_leafnodes = cx.check(entry.integer()),
-            _ => cx.unknown_as(
+        match Key::find(&entry.key()) {
+            Some(Key::MaxConnections) => limits.max_connections = cx.check(entry.integer()),
+            Some(Key::MaxSubscriptions) => limits.max_subscriptions = cx.check(entry.integer()),
+            Some(Key::MaxPayload) => limits.max_payload = cx.check(entry.integer()),
+            Some(Key::MaxLeafnodes) => limits.max_leafnodes = cx.check(entry.integer()),
+            None => cx.unknown_as(
                 entry,
                 format!("Unknown field {} parsing account limits", quote(entry.name)),
             ),
@@ -185,6 +186,7 @@ fn limits(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AccountLimits, ConfigError>
 
 /// Reads the account's JetStream limits. Go: parseJetStreamForAccount.
 fn jetstream(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Option<AccountJetStream>, ConfigError> {
+    use schema::AccountJetStream as Key;
     let map = match item.kind() {
         ValueKind::Bool(true) => return Ok(Some(AccountJetStream::default())),
         ValueKind::Bool(false) => return Ok(None),
@@ -211,23 +213,23 @@ fn jetstream(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Option<AccountJetStream>
             entry.error(format!("Expected {what} for {name}, got {value}"))
         };
         let size = || entry.integer().map_err(|_| wrong("a parseable size"));
-        match entry.key().as_str() {
-            "max_memory" | "max_mem" | "mem" | "memory" => limits.max_memory = size()?,
-            "max_store" | "max_file" | "max_disk" | "store" | "disk" => limits.max_store = size()?,
-            "max_streams" | "streams" => limits.max_streams = size()?,
-            "max_consumers" | "consumers" => limits.max_consumers = size()?,
-            "max_bytes_required" | "max_stream_bytes" | "max_bytes" => {
+        match Key::find(&entry.key()) {
+            Some(Key::MaxMemory) => limits.max_memory = size()?,
+            Some(Key::MaxStore) => limits.max_store = size()?,
+            Some(Key::MaxStreams) => limits.max_streams = size()?,
+            Some(Key::MaxConsumers) => limits.max_consumers = size()?,
+            Some(Key::MaxBytesRequired) => {
                 limits.max_bytes_required =
                     entry.boolean().map_err(|_| wrong("a parseable bool"))?;
             }
-            "mem_max_stream_bytes" | "memory_max_stream_bytes" => {
+            Some(Key::MemoryMaxStreamBytes) => {
                 limits.memory_max_stream_bytes = size()?;
             }
-            "disk_max_stream_bytes" | "store_max_stream_bytes" => {
+            Some(Key::StoreMaxStreamBytes) => {
                 limits.store_max_stream_bytes = size()?;
             }
-            "max_ack_pending" => limits.max_ack_pending = size()?,
-            "cluster_traffic" => {
+            Some(Key::MaxAckPending) => limits.max_ack_pending = size()?,
+            Some(Key::ClusterTraffic) => {
                 let traffic =
                     entry.string().map_err(|_| wrong("either 'system' or 'owner' string value"))?;
                 limits.traffic_in_account = match traffic {
@@ -236,7 +238,7 @@ fn jetstream(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Option<AccountJetStream>
                     _ => return Err(wrong("'system' or 'owner' string value")),
                 };
             }
-            _ => cx.unknown(entry),
+            None => cx.unknown(entry),
         }
     }
     Ok(Some(limits))
@@ -244,17 +246,18 @@ fn jetstream(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Option<AccountJetStream>
 
 /// Reads the account's message tracing. Go: parseAccountMsgTrace.
 fn trace(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AccountTrace, ConfigError> {
+    use schema::MsgTrace as Key;
     let mut trace = AccountTrace::default();
     let top = quote(item.name);
     match item.kind() {
         ValueKind::String(_) => trace.dest = trace_dest(item)?,
         ValueKind::Map(map) => {
             for entry in entries(map) {
-                match entry.key().as_str() {
-                    "dest" => trace.dest = trace_dest(entry)?,
-                    "sampling" => trace.sampling = trace_sampling(entry)?,
-                    _ if entry.is_variable => {}
-                    _ => {
+                match Key::find(&entry.key()) {
+                    Some(Key::Dest) => trace.dest = trace_dest(entry)?,
+                    Some(Key::Sampling) => trace.sampling = trace_sampling(entry)?,
+                    None if entry.is_variable => {}
+                    None => {
                         return Err(entry.error(format!(
                             "Unknown field {} parsing account message trace map/struct {top}",
                             quote(entry.name)

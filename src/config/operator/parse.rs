@@ -9,6 +9,7 @@ use crate::conf::{Map, ValueKind};
 use crate::config::go::quote;
 use crate::config::keys::{self, Role};
 use crate::config::read::{ConfigError, Cx, Item, entries, secs};
+use crate::config::schema;
 use crate::config::url::{Url, without_user};
 use std::path::Path;
 use std::time::Duration;
@@ -153,29 +154,61 @@ fn resolver_text(item: Item<'_>, text: &str) -> Result<Option<Resolver>, ConfigE
     Ok(Some(Resolver::Url(url)))
 }
 
+/// The entries of `resolver {}`. Their errors come in a fixed order, not in that of the file.
+#[derive(Default)]
+struct ResolverEntries<'a> {
+    kind: Option<Item<'a>>,
+    dir: Option<Item<'a>>,
+    limit: Option<Item<'a>>,
+    timeout: Option<Item<'a>>,
+    interval: Option<Item<'a>>,
+    allow_delete: Option<Item<'a>>,
+    hard_delete: Option<Item<'a>>,
+    ttl: Option<Item<'a>>,
+}
+
+fn resolver_entries(map: &Map) -> ResolverEntries<'_> {
+    use schema::Resolver as Key;
+    let mut found = ResolverEntries::default();
+    for entry in entries(map) {
+        match Key::find(entry.name) {
+            Some(Key::Type) => found.kind = Some(entry),
+            Some(Key::Dir) => found.dir = Some(entry),
+            Some(Key::Limit) => found.limit = Some(entry),
+            Some(Key::Timeout) => found.timeout = Some(entry),
+            Some(Key::Interval) => found.interval = Some(entry),
+            Some(Key::AllowDelete) => found.allow_delete = Some(entry),
+            Some(Key::HardDelete) => found.hard_delete = Some(entry),
+            Some(Key::Ttl) => found.ttl = Some(entry),
+            None => {}
+        }
+    }
+    found
+}
+
 fn resolver_map(
     item: Item<'_>,
     map: &Map,
     cx: &mut Cx<'_>,
 ) -> Result<Option<Resolver>, ConfigError> {
-    let find = |name: &str| entries(map).find(|entry| entry.name == name);
-    let duration = |name: &str| {
-        let found = find(name).map(|entry| entry.reported_at(item).duration(""));
-        found.transpose().map(|d| d.map(|d| d.to_std()))
+    let found = resolver_entries(map);
+    let duration = |entry: Option<Item<'_>>| {
+        let duration = entry.map(|entry| entry.reported_at(item).duration(""));
+        duration.transpose().map(|d| d.map(|d| d.to_std()))
     };
-    let text = |name: &str| find(name).map_or(Ok(String::new()), Item::text);
-    let flag = |name: &str| find(name).map(Item::boolean).transpose();
-    let kind = text("type")?.to_uppercase();
-    let hard_delete = flag("hard_delete")?;
+    let text = |entry: Option<Item<'_>>| entry.map_or(Ok(String::new()), Item::text);
+    let flag = |entry: Option<Item<'_>>| entry.map(Item::boolean).transpose();
+    let kind = text(found.kind)?.to_uppercase();
+    let hard_delete = flag(found.hard_delete)?;
     let dir = DirResolver {
-        dir: text("dir")?,
+        dir: text(found.dir)?,
         full: kind == "FULL",
-        allow_delete: flag("allow_delete")?.unwrap_or_default(),
+        allow_delete: flag(found.allow_delete)?.unwrap_or_default(),
         hard_delete: hard_delete.unwrap_or_default(),
-        limit: find("limit").map(Item::integer).transpose()?,
-        ttl: duration("ttl")?,
-        interval: duration("interval")?,
-        timeout: duration("timeout")?,
+        limit: found.limit.map(Item::integer).transpose()?,
+        ttl: duration(found.ttl)?,
+        interval: duration(found.interval)?,
+        timeout: duration(found.timeout)?,
     };
     let set = |d: Option<Duration>| d.is_some_and(|d| !d.is_zero());
     let wrong: [(bool, &str); 3] = match kind.as_str() {
@@ -210,6 +243,7 @@ fn resolver_map(
 
 /// `ocsp`.
 pub(in crate::config) fn ocsp(item: Item<'_>, cx: &mut Cx<'_>) -> Result<OcspOptions, ConfigError> {
+    use schema::Ocsp as Key;
     let map = match item.kind() {
         ValueKind::Bool(true) => return Ok(OcspOptions::default()),
         ValueKind::Bool(false) => {
@@ -225,8 +259,8 @@ pub(in crate::config) fn ocsp(item: Item<'_>, cx: &mut Cx<'_>) -> Result<OcspOpt
     let mut ocsp = OcspOptions::default();
     for entry in entries(map) {
         let typed = entry.reported_at(item);
-        match entry.name {
-            "mode" => {
+        match Key::find(entry.name) {
+            Some(Key::Mode) => {
                 ocsp.mode = match typed.string()?.to_lowercase().as_str() {
                     "always" => OcspMode::Always,
                     "must" => OcspMode::Must,
@@ -241,12 +275,12 @@ pub(in crate::config) fn ocsp(item: Item<'_>, cx: &mut Cx<'_>) -> Result<OcspOpt
                 }
             }
             // Upstream expects a type that its own parser never produces, so it refuses every list.
-            "urls" => {
+            Some(Key::Urls) => {
                 let message = crate::config::go::conversion(entry.value, "[]string");
                 return Err(typed.error(message));
             }
-            "url" => ocsp.override_urls = vec![typed.text()?],
-            _ => {
+            Some(Key::Url) => ocsp.override_urls = vec![typed.text()?],
+            None => {
                 let what = "error parsing ocsp config: unsupported field string";
                 return Err(entry.error(what));
             }
@@ -257,6 +291,7 @@ pub(in crate::config) fn ocsp(item: Item<'_>, cx: &mut Cx<'_>) -> Result<OcspOpt
 
 /// `ocsp_cache`. Go: parseOCSPResponseCache.
 pub(in crate::config) fn ocsp_cache(item: Item<'_>) -> Result<OcspCacheOptions, ConfigError> {
+    use schema::OcspCache as Key;
     let mut cache = OcspCacheOptions::default();
     let map = match item.kind() {
         ValueKind::Bool(local) => {
@@ -275,8 +310,8 @@ pub(in crate::config) fn ocsp_cache(item: Item<'_>) -> Result<OcspCacheOptions, 
             let what = "error parsing OCSP peer cache config, unknown field";
             entry.error(format!("{what} [{name}]"))
         };
-        match entry.key().as_str() {
-            "type" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Type) => {
                 let kind = entry.string().map_err(|_| generic())?;
                 cache.local = match kind.to_lowercase().as_str() {
                     "local" => true,
@@ -287,18 +322,18 @@ pub(in crate::config) fn ocsp_cache(item: Item<'_>) -> Result<OcspCacheOptions, 
                     }
                 };
             }
-            "local_store" => cache.local_store = entry.text().map_err(|_| generic())?,
-            "preserve_revoked" => {
+            Some(Key::LocalStore) => cache.local_store = entry.text().map_err(|_| generic())?,
+            Some(Key::PreserveRevoked) => {
                 cache.preserve_revoked = entry.boolean().map_err(|_| generic())?;
             }
-            "save_interval" => {
+            Some(Key::SaveInterval) => {
                 let seconds = entry.seconds(
                     "error parsing tls peer config, conversion error: ",
                     "error parsing OCSP peer cache config, conversion error: unexpected type",
                 )?;
                 cache.save_interval = secs(seconds.trunc().max(1.0));
             }
-            _ => return Err(generic()),
+            None => return Err(generic()),
         }
     }
     Ok(cache)
@@ -309,21 +344,23 @@ pub(in crate::config) fn proxies(
     item: Item<'_>,
     cx: &mut Cx<'_>,
 ) -> Result<Vec<String>, ConfigError> {
+    use schema::Proxies as Key;
     let map =
         item.map_or(|| format!("expected proxies to be a map/struct, got {}", item.type_name()))?;
     let mut trusted = Vec::new();
     for entry in entries(map) {
-        match entry.key().as_str() {
-            "trusted" => {
+        match Key::find(&entry.key()) {
+            Some(Key::Trusted) => {
                 trusted = cx.check_with(|cx| proxies_trusted(entry, cx)).unwrap_or_default();
             }
-            _ => cx.unknown(entry),
+            None => cx.unknown(entry),
         }
     }
     Ok(trusted)
 }
 
 fn proxies_trusted(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<String>, ConfigError> {
+    use schema::TrustedProxy as Key;
     let items = item.array_or(|| {
         format!("expected proxies' trusted field to be an array, got {}", item.type_name())
     })?;
@@ -336,15 +373,15 @@ fn proxies_trusted(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<String>, Confi
         let Some(map) = cx.check(map) else { continue };
         let mut key = String::new();
         for entry in entries(map) {
-            match entry.key().as_str() {
-                "key" | "public_key" => {
+            match Key::find(&entry.key()) {
+                Some(Key::Key) => {
                     key = entry.text()?;
                     if !keys::is_any_public(&key) {
                         let key = keys::shown(&key);
                         cx.error(entry.error(format!("invalid proxy key {key}")));
                     }
                 }
-                _ => cx.unknown(entry),
+                None => cx.unknown(entry),
             }
         }
         trusted.push(key);
