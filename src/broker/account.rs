@@ -7,6 +7,7 @@ use super::hub::Traffic;
 use super::interest::{Interest, Teller};
 use super::kind::Kind;
 use super::links::Links;
+use super::log_budget::LogBudget;
 use super::posts::Posts;
 use super::return_path::ReturnPaths;
 use super::slow_link::SlowLink;
@@ -51,6 +52,7 @@ pub struct Account {
     pub long_steps: Arc<Allowance>,
     /// The route or gateway that last had a backlog when the server sent to it in this account.
     pub(super) backlog: SlowLink,
+    pub(super) log_budget: LogBudget,
 }
 
 /// Stores messages that enter an account through a service export. Their publishers belong to
@@ -118,6 +120,8 @@ struct MappingEntry {
     destinations: Vec<(u8, Transform)>,
     /// Whether the same subject always maps to the same destination.
     fixed: bool,
+    /// Whether the messages that the weights leave over are dropped, and do not keep their subject.
+    is_lossy: bool,
 }
 
 /// Where a message published to a subject goes.
@@ -133,15 +137,20 @@ pub enum Mapped {
 
 impl Mappings {
     /// Adds a mapping; `destinations` holds cumulative weights (1 to 100) and transforms.
-    pub fn add(&mut self, source: &[u8], destinations: Vec<(u8, Transform)>) {
+    /// One that `is_lossy` drops the messages that the weights leave over.
+    pub fn add(&mut self, source: &[u8], destinations: Vec<(u8, Transform)>, is_lossy: bool) {
         let fixed = match &destinations[..] {
             [(weight, transform)] => *weight >= 100 && !transform.is_random(),
             _ => false,
         };
-        self.entries.push(MappingEntry { source: source.to_vec(), destinations, fixed });
+        self.entries.push(MappingEntry { source: source.to_vec(), destinations, fixed, is_lossy });
     }
 
     fn entry(&self, published: &[u8]) -> Option<&MappingEntry> {
+        // Permissions apply to the subject behind a return path, so a mapping must not see the path.
+        if subject::is_gateway_reply(published) {
+            return None;
+        }
         long_step::count(self.entries.len() / 16);
         // As upstream, a `*` in the mapping's source does not match a literal `>` in the published
         // subject.
@@ -177,7 +186,7 @@ impl Mappings {
     }
 
     /// Picks a destination for one message. `None` keeps the published subject, which happens when
-    /// the weights add up to less than 100.
+    /// the weights add up to less than 100. An empty subject reaches nobody.
     pub fn select(&self, published: &[u8], rng: &mut Rng) -> Option<Vec<u8>> {
         self.entry(published)?.select(published, rng)
     }
@@ -190,8 +199,10 @@ impl MappingEntry {
         } else {
             rng.below(100)
         };
-        let (_, transform) = self.destinations.iter().find(|(w, _)| draw < u64::from(*w))?;
-        Some(transform.apply(published, rng))
+        match self.destinations.iter().find(|(w, _)| draw < u64::from(*w)) {
+            Some((_, transform)) => Some(transform.apply(published, rng)),
+            None => self.is_lossy.then(Vec::new),
+        }
     }
 }
 
@@ -209,6 +220,7 @@ impl Account {
             links: Links::default(),
             long_steps: Arc::default(),
             backlog: SlowLink::default(),
+            log_budget: LogBudget::default(),
             keeper: ArcSwapOption::empty(),
             consumers: ArcSwapOption::empty(),
             return_paths: Arc::default(),

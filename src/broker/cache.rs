@@ -304,6 +304,11 @@ fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
 /// Fills in the targets of the mapped subject `to`. An empty queue list from another server is
 /// ignored, because it refers to the unmapped subject.
 fn fill_mapped(scope: &Scope<'_>, to: &[u8], queues: Option<&[u8]>, matched: &mut Matched) {
+    // A return path leads past the checks of the subject behind it, so no mapping makes one.
+    if subject::is_gateway_reply(to) {
+        matched.verdict = Verdict::Reserved;
+        return;
+    }
     if !is_deliverable(to) {
         matched.verdict = verdict(scope, to);
         return;

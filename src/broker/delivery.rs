@@ -184,10 +184,13 @@ impl<'a> Delivery<'a> {
             let results = self.results;
             let result: &Matched = &results[note.result as usize];
             // No message returns to its server or its cluster of leaf nodes, except for a queue
-            // group.
+            // group. A route matches its own message only if that is an answer from a gateway,
+            // which the server there passed on without delivering it.
             let (by, to) = (self.by, self.endpoint);
             let goes = |note: &Note| {
-                (to.id != by.endpoint.id || note.target & MEMBER != 0)
+                (to.id != by.endpoint.id
+                    || note.target & MEMBER != 0
+                    || matches!(to.kind, Kind::Route))
                     && !note.target_of(result).0.leads_back(to.origin(), by.origin)
             };
             for (at, note) in same.iter().enumerate().filter(|(_, note)| goes(note)) {

@@ -7,23 +7,33 @@
 //! It names the publisher's account, so that nobody waits for a long step of another account.
 
 use crate::base::lock::{Mutex, Rank};
-use std::sync::atomic::{AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Arc, Weak};
+use tokio::sync::Notify;
 
 /// The counters of all worker threads of a server.
 #[derive(Debug)]
 pub struct Rounds {
-    workers: Mutex<Vec<Weak<AtomicU64>>>,
+    workers: Mutex<Vec<Weak<Worker>>>,
 }
 
-/// The counter of one thread. Its lower half is odd while the thread delivers, and another number
-/// each time. Its upper half is the id of the account whose messages these are.
+#[derive(Debug, Default)]
+struct Worker {
+    /// Its lower half is odd while the thread delivers, and another number each time. Its upper half
+    /// is the id of the account whose messages these are.
+    counter: AtomicU64,
+    /// Whether a task waits for `ended`.
+    is_awaited: AtomicBool,
+    ended: Notify,
+}
+
+/// The counter of one thread.
 #[derive(Debug)]
-pub(super) struct Round(Arc<AtomicU64>);
+pub(super) struct Round(Arc<Worker>);
 
 /// The deliveries that had not ended when this was created.
 #[derive(Debug)]
-pub struct UnderWay(Vec<(Arc<AtomicU64>, u64)>);
+pub struct UnderWay(Vec<(Arc<Worker>, u64)>);
 
 /// Stands for the account if one round has messages of several.
 const ANY_ACCOUNT: u32 = u32::MAX;
@@ -45,11 +55,11 @@ impl Default for Rounds {
 impl Rounds {
     /// Adds a worker thread.
     pub(super) fn worker(&self) -> Round {
-        let number = Arc::new(AtomicU64::new(0));
+        let new = Arc::<Worker>::default();
         let mut workers = self.workers.lock();
         workers.retain(|worker| worker.strong_count() > 0);
-        workers.push(Arc::downgrade(&number));
-        Round(number)
+        workers.push(Arc::downgrade(&new));
+        Round(new)
     }
 
     /// The deliveries that are going on now, in the accounts whose ids `concerns` accepts. Later ones
@@ -59,9 +69,9 @@ impl Rounds {
         // thread sees its counter.
         fence(Ordering::SeqCst);
         let workers = self.workers.lock();
-        let now = workers.iter().filter_map(Weak::upgrade).map(|number| {
-            let now = number.load(Ordering::Acquire);
-            (number, now)
+        let now = workers.iter().filter_map(Weak::upgrade).map(|worker| {
+            let now = worker.counter.load(Ordering::Acquire);
+            (worker, now)
         });
         let mut open: Vec<_> = now.filter(|(_, now)| now % 2 == 1).collect();
         drop(workers);
@@ -73,29 +83,56 @@ impl Rounds {
 impl UnderWay {
     /// Whether all of these deliveries have ended.
     pub fn is_over(&mut self) -> bool {
-        self.0.retain(|(number, then)| number.load(Ordering::Acquire) as u32 == *then as u32);
+        self.0.retain(|(worker, then)| worker.is_in(*then));
         self.0.is_empty()
+    }
+
+    /// Waits until they have ended. Polling instead would take the processor from the very threads
+    /// that it waits for, which the system often preempts when they wake a client.
+    pub async fn over(self) {
+        for (worker, then) in self.0 {
+            loop {
+                let ended = worker.ended.notified();
+                // Either `Round::end` sees the flag, or this task sees the new counter.
+                worker.is_awaited.store(true, Ordering::SeqCst);
+                if !worker.is_in(then) {
+                    break;
+                }
+                ended.await;
+            }
+        }
+    }
+}
+
+impl Worker {
+    /// Whether the round goes on in which the counter had this value.
+    fn is_in(&self, then: u64) -> bool {
+        self.counter.load(Ordering::SeqCst) as u32 == then as u32
     }
 }
 
 impl Round {
     /// Call before deciding who gets a message of the account with this id.
     pub(super) fn begin(&self, account: u32) {
-        let number = self.0.load(Ordering::Relaxed);
+        let number = self.0.counter.load(Ordering::Relaxed);
         let begun = match number.is_multiple_of(2) {
             true => counter(account, number as u32 + 1),
             false if account_of(number) == account => return,
             false => counter(ANY_ACCOUNT, number as u32),
         };
-        self.0.store(begun, Ordering::Relaxed);
+        self.0.counter.store(begun, Ordering::Relaxed);
         fence(Ordering::SeqCst);
     }
 
     /// Call after everything was written.
     pub(super) fn end(&self) {
-        let number = self.0.load(Ordering::Relaxed);
+        let number = self.0.counter.load(Ordering::Relaxed);
         if number % 2 == 1 {
-            self.0.store(counter(0, (number as u32).wrapping_add(1)), Ordering::Release);
+            self.0.counter.store(counter(0, (number as u32).wrapping_add(1)), Ordering::SeqCst);
+            if self.0.is_awaited.load(Ordering::SeqCst) {
+                self.0.is_awaited.store(false, Ordering::SeqCst);
+                self.0.ended.notify_waiters();
+            }
         }
     }
 }
@@ -128,6 +165,30 @@ mod tests {
         assert!(!under_way.is_over());
         drop((one, other));
         assert!(under_way.is_over() && rounds.under_way(|_| true).is_over());
+    }
+
+    #[test]
+    fn a_task_sleeps_until_the_last_round_has_ended() {
+        use std::task::{Context, Wake, Waker};
+        #[derive(Default)]
+        struct Wakes(AtomicU64);
+        impl Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        let (rounds, wakes) = (Rounds::default(), Arc::<Wakes>::default());
+        let (workers, waker) = ([rounds.worker(), rounds.worker()], Waker::from(wakes.clone()));
+        workers.iter().for_each(|worker| worker.begin(1));
+        let mut over = std::pin::pin!(rounds.under_way(|_| true).over());
+        for worker in &workers {
+            assert!(over.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+            assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+            worker.end();
+            worker.begin(1);
+            assert_eq!(wakes.0.swap(0, Ordering::Relaxed), 1);
+        }
+        assert!(over.poll(&mut Context::from_waker(&waker)).is_ready());
     }
 
     #[test]

@@ -8,6 +8,7 @@
 use super::account::Account;
 use super::batch::{Batch, Publication, Publisher, Touched};
 use super::endpoint::{Endpoint, flag};
+use super::kind::Kind;
 use super::matched::{Imported, Matched};
 use super::sub::Subscription;
 use crate::base::json;
@@ -392,8 +393,12 @@ impl Batch {
     ) -> bool {
         let endpoint = &touched.endpoint;
         let Some(first) = touched.notes.first() else { return false };
-        let (target, _) = first.target_of(result);
-        if endpoint.id == by.endpoint.id || target.leads_back(endpoint.origin(), by.origin) {
+        let (target, is_member) = first.target_of(result);
+        // An answer from a gateway returns to the server that passed it on.
+        let is_answer = !is_member && matches!(endpoint.kind, Kind::Route);
+        if endpoint.id == by.endpoint.id && !is_answer
+            || target.leads_back(endpoint.origin(), by.origin)
+        {
             return false;
         }
         // A leaf node of an importing account would publish its report in that account.

@@ -5,6 +5,7 @@ use super::gateway::Gateways;
 use super::leaf::Leafs;
 use super::mqtt::Mqtt;
 use super::observer::Observer;
+use super::peer::certified::Certified;
 use super::registry::Registry;
 use super::route::Routes;
 use super::settings::Settings;
@@ -78,6 +79,8 @@ pub struct Context {
     pub ocsp: Peers,
     /// Checks the OCSP status of route and gateway certificates.
     pub(super) server_statuses: ServerStatuses,
+    /// Which names the certificates of dialed servers must have.
+    pub(super) certified: Certified,
     /// The WebSocket listener, if configured.
     pub websocket: OnceLock<websocket::Listener>,
     /// State shared by MQTT clients.
@@ -155,6 +158,7 @@ impl Context {
             routes,
             gateways,
             leafs,
+            certified: Certified::new(),
             websocket: OnceLock::new(),
             mqtt: Mqtt::default(),
             timers: Timers::default(),

@@ -241,6 +241,14 @@ impl<T: Ord> GenericSublist<T> {
         Ok(new)
     }
 
+    /// The lowest value of `subject`, written as it was inserted.
+    pub fn first_of(&self, subject: &[u8]) -> Option<&T> {
+        let mut rest = tokens(subject);
+        let first = self.root.child(rest.next()?)?;
+        let node = rest.try_fold(first, |node, token| node.next.child(token))?;
+        node.values.iter().next().map(|(value, ())| value)
+    }
+
     /// Removes `value` from `subject`, written as it was inserted.
     pub fn remove(&mut self, subject: &[u8], value: &T) -> Result<(), SublistError> {
         check(subject)?;

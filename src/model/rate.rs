@@ -38,6 +38,8 @@ pub struct RateError {
 impl Rate {
     /// What the keys begin with in tags and in metadata.
     pub const PREFIX: &str = "ext.rate.";
+    /// The keys, without a prefix.
+    pub const KEYS: [&str; 3] = ["msgs", "bytes", "burst"];
 
     /// Reads the fields whose keys begin with `prefix`. Returns `None` if there are none.
     ///
@@ -51,19 +53,17 @@ impl Rate {
             key: format!("{prefix}{name}"),
             problem: problem.to_owned(),
         };
-        let (mut msgs, mut bytes, mut burst) = (None, None, None);
+        let mut values = [None; Self::KEYS.len()];
         for (key, value) in fields {
             let Some(name) = key.strip_prefix(prefix) else { continue };
-            let slot = match name {
-                "msgs" => &mut msgs,
-                "bytes" => &mut bytes,
-                "burst" => &mut burst,
-                _ => return Err(wrong(name, "is unknown: a rate has msgs, bytes and burst")),
+            let Some(slot) = Self::KEYS.iter().position(|key| *key == name) else {
+                return Err(wrong(name, "is unknown: a rate has msgs, bytes and burst"));
             };
-            if slot.replace(value).is_some() {
+            if values[slot].replace(value).is_some() {
                 return Err(wrong(name, "is given twice"));
             }
         }
+        let [msgs, bytes, burst] = values;
         let must_be = |name, what: &str, value| {
             wrong(name, &format!("must be {what}, not {}", quoted(value)))
         };

@@ -216,7 +216,7 @@ fn map_domains(
 ) -> Result<(), TransformError> {
     let mut add = |from: &str, to: &str| -> Result<(), TransformError> {
         if let Some(transform) = Transform::new(from, to)? {
-            mappings.add(from.as_bytes(), vec![(100, transform)]);
+            mappings.add(from.as_bytes(), vec![(100, transform)], false);
         }
         Ok(())
     };
@@ -250,7 +250,9 @@ fn mappings(configured: &[Mapping], cluster: &str) -> Result<Mappings, Transform
             }
         }
         if !destinations.is_empty() {
-            mappings.add(mapping.source.as_bytes(), destinations);
+            // Who gives the source itself a weight wants to lose the rest, to test applications.
+            let is_lossy = mapping.dests.iter().any(|d| d.subject == mapping.source);
+            mappings.add(mapping.source.as_bytes(), destinations, is_lossy);
         }
     }
     Ok(mappings)

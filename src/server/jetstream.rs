@@ -107,6 +107,11 @@ impl Server {
         for (from, to) in store_dir::relocate(env, &dir, is_account)? {
             log.info(format_args!("JetStream relocated account {from:?} to {to:?}"));
         }
+        let stays = |name: &str| {
+            let mut built_in = ctx.accounts.system().into_iter().chain([ctx.accounts.global()]);
+            built_in.any(|account| account.name == name)
+        };
+        store_dir::remove_empty_accounts(env, &dir, stays);
         self.wait_out_shortages(Some(&dir));
         if let Err(text) = go_memory_limit(env) {
             log.warn(format_args!(

@@ -4,6 +4,16 @@ use super::verify::take_refused;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 
+const NOT_VERIFIED: &str = "tls: failed to verify certificate: x509: ";
+const NO_NAMES: &str = "certificate has no alternative names";
+const OTHER_NAMES: &str = "certificate is valid for";
+
+/// Whether the text of a failed handshake says that a trusted certificate lacks the expected name.
+pub fn is_wrong_name(problem: &str) -> bool {
+    let why = problem.strip_prefix(NOT_VERIFIED);
+    why.is_some_and(|why| why.starts_with(NO_NAMES) || why.starts_with(OTHER_NAMES))
+}
+
 /// Formats an error with Go's text, or rustls's where Go has no equivalent. As upstream, names the
 /// rejected certificate; that is thread-local, so call this right after the error, on its thread.
 pub(super) fn text(error: &Error) -> String {
@@ -18,7 +28,7 @@ pub(super) fn text(error: &Error) -> String {
                 names if names.is_empty() => names,
                 names => format!(" ({names})"),
             };
-            format!("tls: failed to verify certificate: x509: {}{whose}", certificate(e))
+            format!("{NOT_VERIFIED}{}{whose}", certificate(e))
         }
         Error::PeerIncompatible(PeerIncompatible::NoCipherSuitesInCommon) => {
             "tls: no cipher suite supported by both client and server".to_owned()
@@ -47,10 +57,8 @@ fn certificate(error: &CertificateError) -> String {
         CertificateError::NotValidForNameContext { expected, presented } => {
             let host = expected.to_str();
             match presented.is_empty() {
-                true => format!(
-                    "certificate has no alternative names (subjectAltName), but needs {host}"
-                ),
-                false => format!("certificate is valid for {}, not {host}", presented.join(", ")),
+                true => format!("{NO_NAMES} (subjectAltName), but needs {host}"),
+                false => format!("{OTHER_NAMES} {}, not {host}", presented.join(", ")),
             }
         }
         CertificateError::Other(problem) => problem.to_string(),

@@ -18,6 +18,7 @@ mod tickets;
 mod transport;
 mod verify;
 
+pub use errors::is_wrong_name;
 pub use load::{
     ClientTls, LoadedTls, PeerTls, ServerTls, TlsError, check_names, load_client_config,
     load_server_config, server_chain, warnings,

@@ -18,6 +18,7 @@ statements!(
     the_pauses_between_retries_grow,
     a_full_target_is_reported_and_tried_again,
     term_is_answered_after_the_letter_is_stored,
+    late_terms_hold_no_more_texts_than_max_ack_pending,
     a_late_ack_ends_the_retries,
     two_consumers_make_two_letters,
     a_letter_gets_no_letter,
@@ -228,6 +229,24 @@ fn term_is_answered_after_the_letter_is_stored(s: &mut Scene) {
     s.target(&json!({}));
     assert!(s.client.next(answers).headers.is_empty());
     assert_eq!(s.messages(&s.target_name()), 1);
+}
+
+fn late_terms_hold_no_more_texts_than_max_ack_pending(s: &mut Scene) {
+    s.stream(&json!({}));
+    let metadata = json!({"ext.dead_letter": "term"});
+    s.consumer(&json!({"max_deliver": 1, "max_ack_pending": 1, "metadata": metadata}));
+    let given_up = [0; 2].map(|_| {
+        s.publish("a");
+        let delivery = s.fail_next("-NAK");
+        s.await_info("/num_ack_pending", 0);
+        delivery
+    });
+    given_up.iter().for_each(|delivery| s.tell(delivery, "+TERM why"));
+    s.await_info("/ext/dead_letter/pending", 2);
+    s.target(&json!({}));
+    s.await_messages(2, 2);
+    let texts = [1, 2].map(|seq| header(&s.letter(seq), "Dlq-Text").map(str::to_owned));
+    assert_eq!(texts.iter().flatten().collect::<Vec<_>>(), ["why"]);
 }
 
 fn a_late_ack_ends_the_retries(s: &mut Scene) {

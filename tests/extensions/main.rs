@@ -9,6 +9,8 @@ mod kit;
 #[allow(dead_code)]
 #[path = "../oracle/mod.rs"]
 mod oracle;
+#[path = "../skips/mod.rs"]
+mod skips;
 
 mod keys;
 mod letters;

@@ -262,3 +262,26 @@ fn a_header_that_monitoring_keeps_is_short() {
     let request = format!("GET /varz HTTP/1.0\r\nUpgrade: {}\r\n\r\n", "u".repeat(70_000));
     assert!(!refused(server.http, request.as_bytes()).contains("200 OK"));
 }
+
+#[test]
+fn a_leaf_node_remembers_only_the_first_servers_that_its_hub_advertises() {
+    let [hub, other] = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [at, beyond] = [&hub, &other].map(|listener| listener.local_addr().unwrap().to_string());
+    let _leaf = Server::start(&format!(
+        "leafnodes {{ reconnect: 1, remotes: [{{url: 'nats://{at}', no_randomize: true}}] }}"
+    ));
+    let urls = [vec![at; 1024], vec![beyond]].concat();
+    let info = json!({"server_id": "HUB", "client_id": 1, "leafnode_urls": urls});
+    let (mut socket, _) = hub.accept().unwrap();
+    write!(socket, "INFO {info}\r\n").unwrap();
+    socket.read_exact(&mut [0; 7]).unwrap();
+    drop(socket);
+    // Each failure makes it try the next server that it knows.
+    [&hub, &other].iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
+    for _ in 0..2 {
+        eventually("it dials the hub again", || {
+            assert!(other.accept().is_err());
+            hub.accept().ok()
+        });
+    }
+}

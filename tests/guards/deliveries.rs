@@ -43,6 +43,8 @@ fn consumers_that_deliver_into_each_other_leave_others_served() {
     }
     for n in 0..cycles() {
         let mut publisher = server.client("a");
+        // It waits for 32,768 steps of its cycle, which takes turns with the earlier ones.
+        publisher.stretch_patience(n as u32 + 1);
         publisher.publish(&format!("a{n}"), "", "", "m");
         publisher.flush();
         publisher.flush();

@@ -1,6 +1,6 @@
 //! Permissions hold for the subject that a message ends up at.
 
-use crate::kit::{Client, PATIENCE, Server, free_port};
+use crate::kit::{Client, PATIENCE, Server, eventually, free_port};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -23,7 +23,7 @@ impl Hub {
                 A {{
                     jetstream: on
                     users: [{{user: a, password: a}}, {{user: l, password: l, permissions: {{{permissions}}}}}]
-                    mappings: {{"ok.mapped": "secret.mapped"}}
+                    mappings: {{"ok.mapped": "secret.mapped", "*.*.in": "secret.$1.$2"}}
                     exports: [{{service: asked}}]
                 }}
                 X {{
@@ -96,6 +96,47 @@ fn a_denial_covers_what_a_leaf_node_reaches_through_mappings() {
     hub.leaf().exchange(
         "LMSG ok.mapped 0\r\n\r\nLMSG $JS.hub.API.STREAM.DELETE.S inbox 0\r\n\r\nLMSG ok.s 0\r\n\r\n",
     );
+    assert_eq!(hub.stored(), json!({"ok.s": 1}));
+}
+
+#[test]
+fn no_mapping_makes_a_return_path_for_a_leaf_node() {
+    let (leafs, gateways) = ([free_port(), free_port()], [free_port(), free_port()]);
+    let servers = [0, 1].map(|at| {
+        let (leafs, own, other) = (leafs[at], gateways[at], 1 - at);
+        let remote = format!("{{name: G{other}, url: \"nats://127.0.0.1:{}\"}}", gateways[other]);
+        let config = format!(
+            r#"leafnodes {{ listen: 127.0.0.1:{leafs} }}
+            gateway {{ name: G{at}, listen: 127.0.0.1:{own}, gateways: [{remote}] }}
+            accounts {{ A {{
+                users: [{{user: a, password: a}}, {{user: l, password: l, permissions: {{publish: {{deny: "secret.>"}}}}}}]
+                mappings: {{"strip.>": ">"}}
+            }}, SYS {{}} }}
+            system_account: SYS"#
+        );
+        let mut server = Server::stopped(&format!("n{at}"), &config);
+        server.run();
+        server
+    });
+    let mut owner = servers[1].client("a");
+    let (ready, all) = (owner.subscribe("ready"), owner.subscribe("*.x"));
+    owner.flush();
+    let mut leaf = Client::open(leafs[0]);
+    leaf.send(format!("CONNECT {}\r\n", json!({"user": "l", "pass": "l", "name": "L"})));
+    eventually("the gateway carries the leaf node's messages", || {
+        leaf.send("LMSG ready 0\r\n\r\nLMSG ok.x 0\r\n\r\n");
+        owner.drain(ready).pop().and(owner.drain(all).pop())
+    });
+    let cluster = &nats_server::model::short_hash("G1")[..6];
+    leaf.send(format!("LMSG strip._GR_.{cluster}.server.secret.x 0\r\n\r\nLMSG last.x 0\r\n\r\n"));
+    let mut subjects = std::iter::repeat_with(|| owner.next(all).subject);
+    assert_eq!(subjects.find(|subject| subject != "ok.x").unwrap(), "last.x");
+}
+
+#[test]
+fn no_mapping_sees_the_return_path_of_a_leaf_node() {
+    let mut hub = Hub::start(r#"publish: {allow: "ok.>", deny: "secret.>"}"#);
+    hub.leaf().exchange("LMSG _GR_.aaaaaaaaaaaaaaok.in 0\r\n\r\nLMSG ok.s 0\r\n\r\n");
     assert_eq!(hub.stored(), json!({"ok.s": 1}));
 }
 
@@ -217,6 +258,41 @@ fn a_responder_earns_no_rights_by_asking_itself() {
     client.publish("secret.x", "", "", "");
     client.flush();
     assert_eq!(hub.stored(), Value::Null);
+}
+
+#[test]
+fn a_second_connect_carries_no_right_to_respond_into_the_global_account() {
+    let server = Server::start(
+        r#"responder: {publish: "ok", allow_responses: true}
+        authorization { users: [{user: g, password: g, permissions: $responder}, {user: o, password: o}] }
+        accounts { D { users: [{user: r, password: r, permissions: $responder}, {user: d, password: d}] } }"#,
+    );
+    let (mut owner, mut client) = (server.client("o"), server.client("r"));
+    let (all, asked) = (owner.subscribe(">"), client.subscribe("q"));
+    owner.flush();
+    client.flush();
+    let mut requester = server.client("d");
+    requester.publish("q", "secret", "", "");
+    client.next(asked);
+    client.send("CONNECT {\"user\":\"g\",\"pass\":\"g\",\"verbose\":false}\r\n");
+    client.send("PUB secret 0\r\n\r\nPUB ok 0\r\n\r\n");
+    assert_eq!(owner.next(all).subject, "ok");
+}
+
+#[test]
+fn denied_messages_cannot_flood_the_log() {
+    let hub = Hub::start(r#"publish: "ok.>""#);
+    for _ in 0..30 {
+        let mut client = hub.server.client("l");
+        client.send("PUB secret.x 0\r\n\r\n".repeat(1000));
+        client.flush();
+    }
+    let mut client = hub.server.client("l");
+    let log = crate::kit::eventually("the log says that it lacks lines", || {
+        client.publish("secret.x", "", "", "");
+        Some(hub.server.log()).filter(|log| log.contains("cause too many log lines"))
+    });
+    assert!((10_000..20_000).contains(&log.matches("Publish Violation").count()));
 }
 
 #[test]

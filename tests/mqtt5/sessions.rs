@@ -33,6 +33,38 @@ fn a_session_ends_at_its_expiry_also_across_a_restart() {
 }
 
 #[test]
+fn sessions_beyond_the_memory_for_absent_ones_go_on_from_their_records() {
+    let broker = Broker::start();
+    let filter = |n| [text(&format!("{n:03}{}", "x".repeat(3900))), vec![0]].concat();
+    let megabyte: Vec<u8> = (0..250).flat_map(filter).collect();
+    let mut owner = broker.client("all");
+    let mut fill = |ids: std::ops::Range<u32>| {
+        for id in ids {
+            let mut client = Hello::new(&format!("filler{id}")).v5(false).keep(1).connect(&broker);
+            client.send(&packet(0x82, &[&[0, 1], &megabyte[..]].concat()));
+            client.expect(0x90);
+            client.leave();
+            // The session then counts against no limit of storage.
+            owner.api_ok("STREAM.PURGE.$MQTT_sess", &json!({}));
+        }
+        broker.peak_memory()
+    };
+    let full = fill(0..70);
+    assert!(fill(70..100) < full + 15);
+    let (mut watcher, plain) = (watcher(&broker), Hello::new("plain").keep(u32::MAX));
+    for hello in [&plain, &Hello::new("willing").keep(600).will(will(1))] {
+        let mut client = hello.connect(&broker);
+        client.send(&packet(0x82, &[&[0, 1, 0], &megabyte[..]].concat()));
+        client.expect(0x90);
+        client.subscribe("a", 1);
+    }
+    assert_eq!(watcher.take().payload, "offline");
+    watcher.publish("a", "kept", 1);
+    let mut client = plain.connect(&broker);
+    assert!(client.present && client.take().payload == "kept");
+}
+
+#[test]
 fn clean_start_and_expiry_are_two_things() {
     let broker = Broker::start();
     Hello::new("a").with(long(SESSION_EXPIRY, 600)).connect(&broker).leave();

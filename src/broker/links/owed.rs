@@ -6,7 +6,9 @@
 use super::super::account::Account;
 use super::Terms;
 use super::latency::Measured;
-use crate::base::limits::{CANCELLED_PER_UNSUB, PENDING_RESPONSES_BYTES};
+use crate::base::limits::{
+    CANCELLED_BYTES_PER_UNSUB, CANCELLED_PER_UNSUB, PENDING_RESPONSES_BYTES,
+};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::base::{Mono, Rng};
@@ -54,6 +56,11 @@ impl Owed {
         self.since.after(self.terms.threshold)
     }
 
+    /// The address stands for the account, since the weak reference keeps it from being used again.
+    fn index_entry(&self, token: Token) -> (usize, Reply, Token) {
+        (self.requester.as_ptr().addr(), self.reply.clone(), token)
+    }
+
     /// About the memory that it takes.
     #[inline]
     fn bytes(&self) -> usize {
@@ -82,8 +89,8 @@ struct State {
     owed: HashMap<Token, Owed>,
     /// The sum of [`Owed::bytes`].
     bytes: usize,
-    /// Index by the requester's reply subject, used when a requester unsubscribes.
-    by_reply: BTreeSet<(Reply, Token)>,
+    /// Index by the requester and its reply subject, used when a requester unsubscribes.
+    by_reply: BTreeSet<(usize, Reply, Token)>,
     /// Tokens that are not in `by_reply` yet. Most are answered before anybody unsubscribes.
     unindexed: Vec<Token>,
     /// When the timer next looks for overdue answers; `None` if no timer runs.
@@ -97,7 +104,7 @@ impl State {
         let owed = self.owed.remove(&token)?;
         self.bytes -= owed.bytes();
         if !self.by_reply.is_empty() {
-            self.by_reply.remove(&(owed.reply.clone(), token));
+            self.by_reply.remove(&owed.index_entry(token));
         }
         Some(owed)
     }
@@ -249,27 +256,32 @@ impl Debts {
     /// Removes and returns the pending responses that lost their interest when `requester`
     /// unsubscribed from `pattern`.
     pub(super) fn forgive(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<Owed> {
-        let mut found = self.matching(requester, pattern);
-        // Query the sublist without holding the state lock, which ranks higher.
-        found.retain(|(reply, _)| !requester.has_interest(reply));
+        let mut found = self.candidates(requester, pattern);
+        // Without the state lock: other importers wait for it, and it ranks above the sublist's.
+        found.retain(|(reply, _)| {
+            subject::matches(reply, pattern) && !requester.has_interest(reply)
+        });
         found.into_iter().filter_map(|(_, token)| self.state.lock().remove(token)).collect()
     }
 
-    fn matching(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<(Reply, Token)> {
+    /// The requester's first reply subjects that begin like `pattern`.
+    fn candidates(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<(Reply, Token)> {
         let State { owed, by_reply, unindexed, .. } = &mut *self.state.lock();
-        let entry = |token: Token| Some((owed.get(&token)?.reply.clone(), token));
+        let entry = |token: Token| Some(owed.get(&token)?.index_entry(token));
         by_reply.extend(unindexed.drain(..).filter_map(entry));
         if by_reply.is_empty() {
             return Vec::new();
         }
         let literal = &pattern[..memchr::memchr2(b'*', b'>', pattern).unwrap_or(pattern.len())];
+        let (requester, mut bytes) = (Arc::as_ptr(requester).addr(), 0);
         by_reply
-            .range((Reply::from_slice(literal), Token::default())..)
-            .take_while(|(reply, _)| reply.starts_with(literal))
+            .range((requester, Reply::from_slice(literal), Token::default())..)
+            .take_while(|(of, reply, _)| {
+                bytes += reply.len();
+                *of == requester && reply.starts_with(literal) && bytes <= CANCELLED_BYTES_PER_UNSUB
+            })
             .take(CANCELLED_PER_UNSUB)
-            .filter(|(reply, _)| subject::matches(reply, pattern))
-            .filter(|(_, token)| owed.get(token).is_some_and(|owed| owed.is_to(requester)))
-            .cloned()
+            .map(|(_, reply, token)| (reply.clone(), *token))
             .collect()
     }
 
@@ -314,6 +326,21 @@ mod tests {
         assert!(debts.state.lock().bytes <= PENDING_RESPONSES_BYTES);
         assert!(debts.get(&of_other).is_some() && debts.get(&replies[0]).is_none());
         assert!(replies[replies.len() / 2..].iter().all(|reply| debts.get(reply).is_some()));
+    }
+
+    #[test]
+    fn requests_of_other_accounts_do_not_use_up_an_unsub() {
+        let debts = Debts::new(Rng::from_seed(1));
+        let account = |id| Arc::new(Account::new(id, "", crate::broker::hash::Seed(1), false));
+        let (busy, own) = (account(1), account(2));
+        let add = |to, reply: &[u8]| {
+            let requester = Arc::downgrade(to);
+            debts.lock().add(Owed { requester, reply: reply.into(), ..owed(120) })
+        };
+        (0..CANCELLED_PER_UNSUB).for_each(|_| _ = add(&busy, b"inbox.a"));
+        let reply = add(&own, b"inbox.b");
+        assert_eq!(debts.forgive(&own, b"inbox.*").len(), 1);
+        assert!(debts.get(&reply).is_none() && debts.all().len() == CANCELLED_PER_UNSUB);
     }
 
     #[test]

@@ -31,6 +31,7 @@ use arc_swap::ArcSwap;
 use hashbrown::HashMap;
 use responders::reaches;
 use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
@@ -193,18 +194,28 @@ impl Relay {
         sub
     }
 
-    /// Replaces the imported services, without a moment in which a request finds none.
+    /// Replaces the imported services, without a moment in which a request finds none. A subject that
+    /// stays keeps its subscription, which requests on other threads may have matched already.
     pub(super) fn set_imports(&self, imports: Vec<ServiceImport>) {
         let Some(account) = self.account.upgrade() else { return };
         let mut exporters: Vec<_> = imports.iter().map(|import| import.exporter.clone()).collect();
         exporters.sort_by_key(|exporter| exporter.upgrade().map(|account| account.id));
         exporters.dedup_by(|one, other| Weak::ptr_eq(one, other));
         self.exporters.store(Arc::new(exporters));
-        let before = self.endpoint.subs().into_iter().filter(|sub| sub.sid() != ANSWERS);
-        let before: Vec<_> = before.collect();
-        let mut changes: Vec<_> =
-            before.iter().map(|sub| account.sublist.going(sub.clone())).collect();
+        let subs = self.endpoint.subs();
+        let mut before = BTreeMap::<&[u8], VecDeque<_>>::new();
+        let mut numbered: Vec<_> = subs.iter().filter_map(|sub| Some((id(sub)?, sub))).collect();
+        numbered.sort_unstable_by_key(|(id, _)| *id);
+        for (id, sub) in numbered {
+            before.entry(sub.subject()).or_default().push_back((id, sub));
+        }
+        let mut coming = Vec::new();
         for import in imports {
+            let same = before.get_mut(import.subjects.here.as_bytes());
+            if let Some((id, _)) = same.and_then(VecDeque::pop_front) {
+                self.imports.lock().insert(id, Arc::new(import));
+                continue;
+            }
             let id = self.next_id.fetch_add(1, Ordering::Relaxed);
             let (endpoint, sid) = (Arc::downgrade(&self.endpoint), id.to_string());
             let subject = import.subjects.here.as_bytes();
@@ -212,16 +223,15 @@ impl Relay {
             let sub = Subscription::new(endpoint, subject, b"", sid.as_bytes()).internal();
             let sub = self.add(sub);
             self.imports.lock().insert(id, Arc::new(import));
-            if let Ok(change) = account.sublist.coming(sub) {
-                changes.push(change);
-            }
+            coming.extend(account.sublist.coming(sub));
         }
-        account.sublist.apply(&mut changes);
-        for sub in &before {
+        let gone: Vec<_> = before.into_values().flatten().collect();
+        let going = gone.iter().map(|(_, sub)| account.sublist.going(Arc::clone(sub)));
+        account.sublist.apply(&mut going.chain(coming).collect());
+        account.sublist.invalidate();
+        for (id, sub) in gone {
             self.endpoint.remove_sub(self.hub.seed, sub);
-            if let Some(id) = id(sub) {
-                self.imports.lock().remove(&id);
-            }
+            self.imports.lock().remove(&id);
         }
     }
 

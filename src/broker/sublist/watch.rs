@@ -16,11 +16,14 @@ pub trait Watcher: Send + Sync + fmt::Debug {
 #[derive(Debug, Default)]
 pub(super) struct Watches(HashMap<Watched, Watch>);
 
-/// The key of a watch. The queue group is empty for plain subscriptions.
+/// The key of a watch: the subject, and after a blank the queue group if there is one.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Watched {
-    subject: Box<[u8]>,
-    queue: Box<[u8]>,
+struct Watched(Box<[u8]>);
+
+impl Watched {
+    fn new(subject: &[u8], queue: &[u8]) -> Self {
+        Self(if queue.is_empty() { subject.into() } else { [subject, b" ", queue].concat().into() })
+    }
 }
 
 #[derive(Debug)]
@@ -56,7 +59,7 @@ impl Watches {
             self.0.retain(|_, watch| watch.sweep());
             self.0.reserve(self.0.len());
         }
-        let watch = self.0.entry(Watched { subject: subject.into(), queue: queue.into() });
+        let watch = self.0.entry(Watched::new(subject, queue));
         let watch = watch.or_insert_with(|| Watch { interest, watchers: SmallVec::new() });
         if watch.watchers.len() == watch.watchers.capacity() {
             watch.sweep();
@@ -67,7 +70,7 @@ impl Watches {
 
     /// Tells the watchers if the interest has changed, or removes the watch if none is left.
     pub(super) fn set(&mut self, subject: &[u8], queue: &[u8], interest: bool) {
-        let key = Watched { subject: subject.into(), queue: queue.into() };
+        let key = Watched::new(subject, queue);
         let Some(watch) = self.0.get_mut(&key).filter(|watch| watch.interest != interest) else {
             return;
         };

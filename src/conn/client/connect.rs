@@ -291,7 +291,6 @@ impl Session {
         };
         if account.id != self.who.account.id {
             self.leave_account();
-            self.who.endpoint.forget_replies(ctx.hub.env.clock().now());
         }
         if !self.who.client.move_to(account.clone()) {
             self.who.client.exceeds_account_connections();
@@ -446,8 +445,8 @@ impl Session {
         }
     }
 
-    /// Drops all subscriptions and returns to the global account, before the client enters another
-    /// account or handles a second CONNECT.
+    /// Drops all subscriptions and rights to respond, and returns to the global account, before the
+    /// client enters another account or handles a second CONNECT.
     fn leave_account(&mut self) {
         let subs = self.who.endpoint.take_subs(false);
         for sub in &subs {
@@ -457,6 +456,7 @@ impl Session {
             }
         }
         self.who.account.sublist.remove_batch(&subs);
+        self.who.endpoint.forget_replies(self.who.hub.env.clock().now());
         let global = self.who.ctx().accounts.global().clone();
         self.who.account = global.clone();
         self.who.client.move_to(global);

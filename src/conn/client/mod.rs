@@ -385,11 +385,16 @@ impl Client {
 
     /// Logs an error about this client.
     pub(in crate::conn) fn log_error(&self, text: &str) {
-        self.ctx.hub.log.error(format_args!("{} - {text}", self.label()));
+        if self.account().may_log(&self.ctx.hub) {
+            self.ctx.hub.log.error(format_args!("{} - {text}", self.label()));
+        }
     }
 
     /// Logs a warning about this client.
     pub(in crate::conn) fn log_warn(&self, text: &str) {
+        if !self.account().may_log(&self.ctx.hub) {
+            return;
+        }
         let suffix = self.user_suffix();
         let text = self.with_account(text);
         self.ctx.hub.log.warn(format_args!("{} - {text}{suffix}", self.label()));

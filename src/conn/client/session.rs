@@ -382,10 +382,9 @@ impl Session {
     /// Waits for the deliveries in `leaving`. Other threads are writing them and wait for nothing,
     /// so this ends soon.
     async fn leave(&mut self) {
-        while self.state.leaving.as_mut().is_some_and(|under_way| !under_way.is_over()) {
-            tokio::task::yield_now().await;
+        if let Some(under_way) = self.state.leaving.take() {
+            under_way.over().await;
         }
-        self.state.leaving = None;
         if std::mem::take(&mut self.state.owes_ok) {
             self.who.client.send_ok();
         }

@@ -123,8 +123,29 @@ impl Gateway {
         }
         self.learn(account, |of| match wanted {
             true => of.refused.retain(|refused| !subset_match(refused, subject)),
-            false => drop(of.refused.insert(subject.into())),
+            false => {
+                // A server that refuses single subjects has the account, and sends no `A+` for it.
+                of.nothing = false;
+                of.refused.insert(subject.into());
+            }
         });
         false
+    }
+
+    /// Applies `A+` or `A-`. An account stays wanted while the cluster has a queue group in it.
+    pub(super) fn learn_of_account(&self, account: &[u8], wanted: bool) {
+        let nothing = !wanted && !self.subs.has_group(account);
+        self.learn(&String::from_utf8_lossy(account), |of| {
+            of.nothing = nothing;
+            of.refused.clear();
+        });
+    }
+
+    /// Ends the refusal of an account: a server that tells of a queue group sends no `A+`.
+    pub(super) fn learn_of_group(&self, account: &str) {
+        let is_refused = self.wants.lock().accounts.get(account).is_some_and(|of| of.nothing);
+        if is_refused {
+            self.learn(account, |of| of.nothing = false);
+        }
     }
 }

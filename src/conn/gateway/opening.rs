@@ -92,14 +92,22 @@ impl Gateway {
         };
         let Some((tls, timeout)) = loaded else { return Ok(()) };
         self.log_tls_start(self.target.is_some());
-        let session = match &self.target {
+        let dialed = self.target.as_ref().map(|Target { remote, url }| {
+            (url, self.ctx.certified.name(url, remote.certified(url)))
+        });
+        let session = match &dialed {
             None => TlsSession::accept(tls.accepts.clone(), &[]),
-            Some(target) => TlsSession::connect_peer(&tls, &target.remote.certified(&target.url)),
+            Some((_, name)) => TlsSession::connect_peer(&tls, name),
         };
         let (session, loaded) = (session.map_err(|e| self.tls_failed(e))?, gateways.tls());
         let own = options.tls.as_ref().zip(loaded.as_ref());
         let own = own.map(|(block, tls)| Listener { kind: "Gateway", block, loaded: &tls.accepts });
-        self.secure(session, timeout, own, &tls.accepts).await.map_err(|e| self.tls_failed(e))
+        self.secure(session, timeout, own, &tls.accepts).await.map_err(|problem| {
+            if let Some((url, name)) = &dialed {
+                self.ctx.certified.failed(url, name, &problem);
+            }
+            self.tls_failed(problem)
+        })
     }
 
     /// Removes the closed connection from all tables.

@@ -53,12 +53,7 @@ impl Dialect for Session<'_> {
             Op::Pong => gateway.answered(),
             Op::Sub { leaf: false, args } => return self.interest(read, args, true),
             Op::Unsub { leaf: false, args } => return self.interest(read, args, false),
-            Op::Account { wanted, name } if !inbound => {
-                gateway.learn(&String::from_utf8_lossy(name), |of| {
-                    of.nothing = !wanted;
-                    of.refused.clear();
-                });
-            }
+            Op::Account { wanted, name } if !inbound => gateway.learn_of_account(name, wanted),
             Op::Ok => {}
             _ => return Some(read.unknown("Gateway sent an operation that does not belong there")),
         }
@@ -121,6 +116,9 @@ impl Session<'_> {
         let account = String::from_utf8_lossy(args.account);
         if args.queue.is_empty() && !gateway.refuses(&account, args.subject, wanted) {
             return None;
+        }
+        if wanted && !args.queue.is_empty() {
+            gateway.learn_of_group(&account);
         }
         match wanted {
             // A whole cluster counts as one member of a queue group.

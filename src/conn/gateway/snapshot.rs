@@ -69,9 +69,10 @@ impl Gateway {
             };
             wants.accounts.iter().map(|(name, one)| (name.clone(), of(one))).collect()
         };
-        for (account, sub) in self.subs.all() {
-            if !sub.is_guess() && !is_gateway_reply(sub.subject()) {
-                accounts.entry(account.name.clone()).or_default().subs.push(sub);
+        for (name, mut subs) in self.subs.by_name() {
+            subs.retain(|sub| !sub.is_guess() && !is_gateway_reply(sub.subject()));
+            if !subs.is_empty() {
+                accounts.entry(name).or_default().subs.append(&mut subs);
             }
         }
         accounts

@@ -233,6 +233,13 @@ impl Leaf {
         self.ctl().account.clone()
     }
 
+    /// Logs an error that the peer can cause again and again, within its account's budget.
+    fn log_repeatable(&self, text: &str) {
+        if self.account().may_log(&self.ctx.hub) {
+            self.log_error(text);
+        }
+    }
+
     /// Closes the connection because of a loop; with `tell`, also sends the peer the error.
     fn loop_detected(&self, tell: bool) {
         /// Long reconnect delay, since only a configuration change fixes a loop.

@@ -4,7 +4,7 @@ use super::session::NAMES;
 use super::{Leaf, MINIMUM_VERSION, SAME_CLUSTER};
 use crate::auth::credentials::Credentials;
 use crate::auth::users::{Permissions, SubjectPermission};
-use crate::base::limits::{GREETING_MAX, TLS_TIMEOUT};
+use crate::base::limits::{GREETING_MAX, HUB_URLS_MAX, TLS_TIMEOUT};
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, CloseReason};
 use crate::config::leafnode::RemoteLeaf;
@@ -183,14 +183,16 @@ impl Leaf {
         let options = TlsOptions { verify: false, ..options };
         let tls = ClientTls::load(env, &options);
         let tls = tls.map_err(|e| failed(e.to_string()))?;
-        let session = TlsSession::connect(tls, &certified(remote, url));
+        let name = self.ctx.certified.name(url, certified(remote, url));
+        let session = TlsSession::connect(tls, &name);
         let session = session.map_err(|e| failed(e.to_string()))?;
         let stream = self.endpoint.out.stream();
         let limit = match remote.tls_timeout {
             Duration::ZERO => TLS_TIMEOUT,
             limit => limit,
         };
-        self.ctx.handshake(&session, stream, limit).await.map_err(failed)?;
+        let done = self.ctx.handshake(&session, stream, limit).await;
+        done.inspect_err(|e| self.ctx.certified.failed(url, &name, e)).map_err(failed)?;
         let shown = session.info().peer_certs;
         let mut refusal = None;
         if !pinned::accepts(&options.pinned_certs, &shown) {
@@ -279,13 +281,15 @@ impl Leaf {
         let plain = info.leafnode_urls.as_deref().unwrap_or_default();
         let urls = if websocket { &info.ws_connect_urls[..] } else { plain };
         if !info.ws_connect_urls.is_empty() || !plain.is_empty() {
-            self.ctl().hubs = urls.to_vec();
+            // An address goes into the request to a proxy.
+            let is_plain = |url: &&String| url.bytes().all(|byte| byte.is_ascii_graphic());
+            self.ctl().hubs = urls.iter().filter(is_plain).take(HUB_URLS_MAX).cloned().collect();
         }
     }
 
     /// Logs an `-ERR` from the peer. Configuration errors also delay the reconnect.
     pub(super) fn scolded(&self, text: &str) {
-        self.log_error(&format!("Leafnode Error {text}"));
+        self.log_repeatable(&format!("Leafnode Error {text}"));
         if text.contains("Loop detected") {
             return self.loop_detected(false);
         }

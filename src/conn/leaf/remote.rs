@@ -1,6 +1,7 @@
 //! Solicits the connections to configured remotes, and reconnects when they end.
 
 use super::Leaf;
+use crate::base::limits::HUB_URLS_MAX;
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
 use crate::broker::{CloseReason, Endpoint, Kind};
@@ -52,6 +53,7 @@ impl Context {
                         } else {
                             // The round goes on, or a failing hub would hide those after it.
                             known.retain(|url| !urls.contains(url));
+                            known.truncate((remote.urls.len() + HUB_URLS_MAX).saturating_sub(urls.len()));
                             urls.extend(known);
                         }
                         ended.pause

@@ -190,7 +190,8 @@ impl Session<'_> {
         if !is_internal(subject) && !leaf.permissions.load_full().is_none_or(allows) {
             leaf.log_debug(&format!("Not permitted to subscribe to {}", quote(subject)));
         } else if !is_valid_subject(subject) {
-            leaf.send_err_and_log("Invalid Subscription");
+            leaf.send_err("Invalid Subscription");
+            leaf.log_repeatable("Invalid Subscription");
         } else if self.max_subs.is_some_and(|max| leaf.subs.count() >= max) {
             let text = "maximum subscriptions exceeded";
             leaf.send_err(text);

@@ -405,16 +405,19 @@ impl Api {
         match (&failure, &then) {
             (None, _) => {}
             (Some(e), Then::Retained(storing, identifier)) => {
-                client.log_error(&format!(
-                    "unable to store retained message for account {:?}, subject {:?}: {e}",
-                    self.account.name, storing.subject
-                ));
+                client.log_error(
+                    &self.account,
+                    &format!(
+                        "unable to store retained message for account {:?}, subject {:?}: {e}",
+                        self.account.name, storing.subject
+                    ),
+                );
                 client.refuse_withheld(*identifier);
             }
             (Some(e), Then::Answer(_) | Then::Receive(_))
                 if client.peer().version == Version::V5 =>
             {
-                client.log_error(&format!("unable to store message: {e}"));
+                client.log_error(&self.account, &format!("unable to store message: {e}"));
                 reason = Reason::QUOTA;
             }
             (Some(e), _) => client.fail(&e.to_string()),

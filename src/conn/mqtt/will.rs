@@ -63,6 +63,9 @@ impl Connection {
         };
         let mapped =
             api.account.mappings().and_then(|all| all.select(&subject, &mut api.hub.rng()));
+        if mapped.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(None);
+        }
         let subject = String::from_utf8_lossy(mapped.as_deref().unwrap_or(&subject));
         let client = &self.inner.who.client;
         // The name is checked against the configuration later, which lacks the users of a callout.

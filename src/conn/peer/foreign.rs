@@ -136,6 +136,13 @@ impl Foreign {
         }
     }
 
+    /// Whether a queue group is among the subscriptions in an account.
+    pub(in crate::conn) fn has_group(&self, account: &[u8]) -> bool {
+        let all = self.subs.lock();
+        let of_account = all.by_account.get(account);
+        of_account.is_some_and(|one| one.subs.iter().any(|sub| !sub.queue().is_empty()))
+    }
+
     /// The number of subscriptions.
     pub(in crate::conn) fn count(&self) -> usize {
         self.subs.lock().by_account.values().map(|one| one.subs.len()).sum()
@@ -148,6 +155,15 @@ impl Foreign {
             all.extend(subs.iter().filter_map(|sub| Some((account.clone()?, sub.clone()))));
         }
         all
+    }
+
+    /// The subscriptions by the names of their accounts, also of those that this server lacks.
+    pub(in crate::conn) fn by_name(&self) -> Vec<(String, Vec<Arc<Subscription>>)> {
+        let all = self.subs.lock();
+        let listed = all.by_account.iter().map(|(name, one)| {
+            (String::from_utf8_lossy(name).into_owned(), one.subs.iter().cloned().collect())
+        });
+        listed.collect()
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! dial.rs     connecting to another server
 //! auth.rs     TLS and passwords
+//! certified.rs  the name that a dialed server's certificate must have
 //! reader.rs   the read loop; each kind of connection brings its dialect
 //! foreign.rs  the other server's subscriptions
 //! pulse.rs    PING and PONG
@@ -10,6 +11,7 @@
 //! ```
 
 pub(super) mod auth;
+pub(super) mod certified;
 pub(super) mod dial;
 mod foreign;
 mod protocol_trace;

@@ -81,11 +81,12 @@ impl Route {
         let cluster = &settings.options.cluster;
         let target = self.ctl().target.clone();
         self.log_tls_start(target.is_some());
-        let session = match target {
-            Some(target) => {
-                let name = certified(routes, &target, &settings.options);
-                TlsSession::connect_peer(&tls, &name)
-            }
+        let dialed = target.as_ref().map(|target| {
+            let usual = certified(routes, target, &settings.options);
+            (&target.url, self.ctx.certified.name(&target.url, usual))
+        });
+        let session = match &dialed {
+            Some((_, name)) => TlsSession::connect_peer(&tls, name),
             None => TlsSession::accept(tls.accepts.clone(), &[]),
         };
         let session = session.map_err(|e| self.tls_failed(e))?;
@@ -95,6 +96,9 @@ impl Route {
             loaded: &tls.accepts,
         });
         self.secure(session, cluster.tls_timeout, own, &tls.accepts).await.map_err(|problem| {
+            if let Some((url, name)) = &dialed {
+                self.ctx.certified.failed(url, name, &problem);
+            }
             // The remembered host name may no longer match the certificates.
             if problem.contains("certificate") {
                 routes.set_certified(None);

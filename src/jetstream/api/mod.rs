@@ -250,8 +250,11 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     // subject.
     if request.is_answer || request.reply.starts_with(PREFIX) {
         let subject = String::from_utf8_lossy(&request.subject);
-        let log = &account.ctx.hub.log;
-        return log.warn(format_args!("Refused an answer to a JetStream request at {subject}"));
+        let hub = &account.ctx.hub;
+        if account.account.may_log(hub) {
+            hub.log.warn(format_args!("Refused an answer to a JetStream request at {subject}"));
+        }
+        return;
     }
     if let Some(names) = subject.strip_prefix(b"CONSUMER.MSG.NEXT.") {
         return consumer::next(account, names, &request, posts);
@@ -279,8 +282,9 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         Pushed::NeedsWorker => start_worker(account, lane),
         Pushed::Dropped(dropped) => {
             let (ctx, name) = (&account.ctx, lane.name());
-            let log = &ctx.hub.log;
-            log.warn(format_args!("{name} limit reached, dropping {dropped} requests"));
+            if account.account.may_log(&ctx.hub) {
+                ctx.hub.log.warn(format_args!("{name} limit reached, dropping {dropped} requests"));
+            }
             if let Some(system) = &ctx.system {
                 let event = LimitReached { server: &ctx.identity.name, dropped };
                 events::publish(ctx, system, posts, &event);

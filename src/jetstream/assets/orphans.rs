@@ -78,6 +78,25 @@ impl Assets {
         fs.rename(dir, &leftover).and_then(|()| fs.remove_dir_all(&leftover))
     }
 
+    /// Discards the folder of a purged stream whose account has no JetStream here. The next sweep
+    /// finds its logs. Blocks.
+    pub(super) fn purge_unopened(&self, gone: &StreamAssignment) {
+        let (account, name) = (gone.account(), &gone.config.name);
+        if !layout::is_account_name(account) || !layout::is_asset_name(name) {
+            return;
+        }
+        let _assigned = self.reconciling.lock();
+        self.needs_sweep.store(true, Ordering::Relaxed);
+        let dir = self.ctx.dir.join(account).join(layout::STREAMS).join(name);
+        // Without the stream's identity, the folder may be that of another one of this name.
+        if let Some(saved) = self.saved_identity(&dir)
+            && saved.identity.is_same(&gone.identity())
+            && let Err(e) = self.discard(account, &dir, self.is_of_this_history(&saved))
+        {
+            self.ctx.hub.log.warn(format_args!("Purge of stream {account} > {name} failed: {e}"));
+        }
+    }
+
     /// Compares the store with the table, which has to be current. Blocks.
     pub async fn sweep(self: &Arc<Self>) {
         let Some(meta) = self.node.meta_group().filter(|meta| meta.peers().contains(&self.node.id))

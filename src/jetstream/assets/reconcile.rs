@@ -141,7 +141,14 @@ impl Assets {
     /// Applies a committed change locally and responds to its request. Blocks.
     pub fn apply_change(self: &Arc<Self>, change: &Change, before: &Previous) {
         let (name, stream) = change.place();
-        let Some(account) = self.account(name) else { return };
+        let Some(account) = self.account(name) else {
+            if let Change::StreamGone(gone) = change
+                && gone.is_purged()
+            {
+                self.purge_unopened(gone);
+            }
+            return;
+        };
         let _assigned = self.reconciling.lock();
         let table = self.node.table();
         if matches!(change, Change::StreamGone(_) | Change::ConsumerGone(_)) {

@@ -60,13 +60,14 @@ pub use status::Status;
 
 use crate::base::Mono;
 use crate::base::histogram::Underway;
+use crate::base::host::boot_id;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Lane, Timed};
 use crate::model::StorageType;
 use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start};
-use crate::raft::log::{Log, LogError, Options, boot_id};
+use crate::raft::log::{Log, LogError, Options};
 use crate::raft::wire::{Batch, PeerId};
 use crate::store::commit::CommitHandle;
 use arc_swap::ArcSwap;
@@ -171,7 +172,7 @@ impl Group {
             keys: ctx.keys(&setup.name),
             block_len_max: Some(LOG_BLOCK_LEN),
             always_synced,
-            boot: boot_id(env.fs()),
+            boot: boot_id(env),
         };
         let account = setup.labels.get("account").unwrap_or(&system.name).clone();
         let (mut opened, existed) = open::open(ctx, &setup, &options)?;

@@ -69,6 +69,9 @@ pub fn read_raw<'de, D: Deserializer<'de>>(from: D) -> Result<Box<RawValue>, D::
     to_raw_value(&json::Any::deserialize(from)?.0).map_err(D::Error::custom)
 }
 
+/// The subject of a request to purge an account, up to the account's name.
+const PURGE: &str = "$JS.API.ACCOUNT.PURGE.";
+
 /// Which servers have a stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StreamAssignment {
@@ -146,6 +149,17 @@ impl StreamAssignment {
     #[must_use]
     pub fn without_request(&self) -> Self {
         Self { subject: String::new(), reply: String::new(), ..self.clone() }
+    }
+
+    /// A copy for the removal by a purge of its account. As upstream's, it names that request.
+    #[must_use]
+    pub fn purged(&self) -> Self {
+        Self { subject: format!("{PURGE}{}", self.account()), ..self.without_request() }
+    }
+
+    /// Whether this is the removal by a purge of its account.
+    pub fn is_purged(&self) -> bool {
+        self.subject.strip_prefix(PURGE) == Some(self.account())
     }
 
     /// How many peers the stream is configured to have.

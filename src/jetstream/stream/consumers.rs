@@ -75,7 +75,7 @@ impl Stream {
                 self.name
             ));
         }
-        let replaced = self.consumers.lock().insert(name.to_owned(), consumer.clone());
+        let replaced = self.consumers.lock().insert(name.into(), consumer.clone());
         if let Some(replaced) = replaced {
             self.lock().readers.remove(replaced.id());
         }
@@ -95,7 +95,7 @@ impl Stream {
         *self.unopened.lock() = unopened;
         let found = found
             .into_iter()
-            .map(|consumer| (consumer.name().to_owned(), consumer as Arc<dyn StreamConsumer>));
+            .map(|consumer| (consumer.name().into(), consumer as Arc<dyn StreamConsumer>));
         self.consumers.lock().extend(found);
         retention::enforce(self);
     }

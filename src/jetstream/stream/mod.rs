@@ -91,7 +91,7 @@ pub struct Stream {
     pub created: Time,
     config: ArcSwap<StreamConfig>,
     state: Mutex<State>,
-    consumers: Mutex<BTreeMap<String, Arc<dyn StreamConsumer>>>,
+    consumers: Mutex<BTreeMap<Box<str>, Arc<dyn StreamConsumer>>>,
     /// Keep all messages, because a consumer could not be opened and may still need them.
     keeps_all: AtomicBool,
     /// The names of the consumers on disk that could not be opened.

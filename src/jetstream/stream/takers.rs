@@ -25,8 +25,6 @@ pub(super) struct Taker {
 pub(super) struct Takers {
     last_filter: u64,
     /// The number of each filter that a consumer has.
-    numbers: BTreeMap<Box<[u8]>, u64>,
-    /// The same, for matching.
     filters: GenericSublist<u64>,
     all: BTreeSet<Taker>,
     /// By filter, the consumer at which the last search has ended.
@@ -60,7 +58,7 @@ impl Search {
 impl Takers {
     /// Adds a filter of a consumer.
     pub fn insert(&mut self, subject: &[u8], id: u64) {
-        let filter = *self.numbers.entry(subject.into()).or_insert_with(|| {
+        let filter = self.filters.first_of(subject).copied().unwrap_or_else(|| {
             self.last_filter += 1;
             // Validation has refused invalid subjects.
             let _ = self.filters.insert(subject, self.last_filter);
@@ -71,11 +69,10 @@ impl Takers {
 
     /// Removes a filter of a consumer.
     pub fn remove(&mut self, subject: &[u8], id: u64) {
-        let Some(&filter) = self.numbers.get(subject) else { return };
+        let Some(&filter) = self.filters.first_of(subject) else { return };
         self.all.remove(&Taker { filter, id });
         self.removals += 1;
         if self.among(filter, 0..u64::MAX).next().is_none() {
-            self.numbers.remove(subject);
             self.laggards.remove(&filter);
             let _ = self.filters.remove(subject, &filter);
         }
@@ -170,6 +167,6 @@ mod tests {
         }
         (1..=300).for_each(|id| takers.remove(filters[id as usize % 3], id));
         assert!(takers.search(b"a.1").is_over() && !takers.has_interest(b"b"));
-        assert!(takers.numbers.is_empty() && takers.laggards.is_empty());
+        assert!(takers.filters.is_empty() && takers.laggards.is_empty());
     }
 }

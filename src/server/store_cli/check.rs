@@ -8,12 +8,12 @@ use crate::store::file::consumers::{self, Consumer, ConsumerError};
 use crate::store::file::crypt::CryptError;
 use crate::store::file::files::FileError;
 use crate::store::file::recover::{self, Options, RecoverError, Recovered};
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// After this long without changes, a stream counts as not being written to.
-const QUIET: Duration = Duration::from_secs(2);
+const QUIET_NS: i64 = 2_000_000_000;
 /// How long to wait before checking again, so that a server can finish its writes.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often to check a stream that a server keeps changing.
@@ -118,15 +118,16 @@ fn check(env: &Env, keys: &Keys, place: &Place) -> Result<Option<Checked>, Strin
     let (mut looks, mut seen) = (0, Vec::new());
     loop {
         looks += 1;
+        // From before the look: however long that takes, changes during it must count.
+        let quiet_since_ns = env.clock().wall_ns().saturating_sub(QUIET_NS);
         let mut checked = look_at(env, keys, place.clone());
         if checked.status() != DAMAGED {
             return only(checked).map(Some);
         }
-        if env.fs().metadata(&place.dir).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
-            return Ok(None);
+        match has_changed(env.fs(), &place.dir, quiet_since_ns) {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
+            changed => checked.in_use = changed.unwrap_or(false),
         }
-        let quiet_ns = env.clock().wall_ns().saturating_sub(last_change_ns(env.fs(), &place.dir));
-        checked.in_use = Duration::from_nanos(u64::try_from(quiet_ns).unwrap_or(0)) < QUIET;
         if !checked.in_use {
             return only(checked).map(Some);
         }
@@ -143,12 +144,12 @@ fn check(env: &Env, keys: &Keys, place: &Place) -> Result<Option<Checked>, Strin
     }
 }
 
-/// When anything in a folder was last changed, nanoseconds since the Unix epoch.
-fn last_change_ns(fs: &dyn Fs, path: &Path) -> i64 {
-    let Ok(metadata) = fs.metadata(path) else { return 0 };
-    let inside = if metadata.is_dir { fs.read_dir(path).unwrap_or_default() } else { Vec::new() };
-    let inside = inside.iter().map(|path| last_change_ns(fs, path));
-    inside.fold(metadata.modified_ns, i64::max)
+/// Whether a file, or anything in a folder, has changed after `since_ns`. What is removed meanwhile
+/// changes its folder, so the folder itself is asked last.
+fn has_changed(fs: &dyn Fs, path: &Path, since_ns: i64) -> io::Result<bool> {
+    let inside = fs.read_dir(path).unwrap_or_default();
+    let inside = inside.iter().any(|path| has_changed(fs, path, since_ns).unwrap_or(false));
+    Ok(fs.metadata(path)?.modified_ns > since_ns || inside)
 }
 
 /// Reads a stream the way a server starting now would.

@@ -88,6 +88,8 @@ fn account(fs: &dyn Fs, dir: &Path, found: &mut Found) {
     let streams = dir.join(layout::STREAMS);
     let paths = match fs.read_dir(&streams) {
         Ok(paths) => paths,
+        // Servers remove the folder with the account's last stream.
+        Err(e) if e.kind() == ErrorKind::NotFound => return,
         Err(e) => return found.closed.push((streams, reason(&e))),
     };
     for path in paths {

@@ -25,12 +25,22 @@ struct Troubled {
     late: (PathBuf, AtomicU32),
     /// When every file was last changed.
     changed_ns: i64,
+    /// A folder that a server removes, and how many more accesses to anything in it come before.
+    doomed: (PathBuf, AtomicU32),
 }
 
 impl Troubled {
     fn new(disk: Env) -> Self {
         let late = (PathBuf::new(), AtomicU32::new(0));
-        Self { disk, closed: "/none".into(), late, changed_ns: 0 }
+        let doomed = ("/none".into(), AtomicU32::new(0));
+        Self { disk, closed: "/none".into(), late, changed_ns: 0, doomed }
+    }
+
+    fn count_access(&self, path: &Path) {
+        let (folder, accesses) = &self.doomed;
+        if path.starts_with(folder) && accesses.fetch_sub(1, Ordering::Relaxed) == 0 {
+            self.disk.fs().remove_dir_all(folder).unwrap();
+        }
     }
 
     fn env(self) -> Env {
@@ -52,11 +62,13 @@ impl Troubled {
 
 impl Fs for Troubled {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        self.count_access(path);
         self.look(path)?;
         self.disk.fs().open(path, mode)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        self.count_access(path);
         if path.starts_with(&self.closed) && path != self.closed {
             return Err(ErrorKind::PermissionDenied.into());
         }
@@ -65,6 +77,7 @@ impl Fs for Troubled {
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        self.count_access(path);
         if path.starts_with(&self.closed) {
             return Err(ErrorKind::PermissionDenied.into());
         }
@@ -160,6 +173,22 @@ fn what_a_server_has_not_written_yet_is_no_damage() {
     let mut disk = Troubled::new(machine("stopped", &[]));
     disk.late = (in_streams("ORDERS/meta.inf"), AtomicU32::new(1));
     assert_eq!(check_json(&disk.env(), "/data").0, DAMAGED);
+}
+
+/// A server that deletes a stream removes `meta.inf` first, then the stream's folder, and with the
+/// last stream the account's `streams`.
+#[test]
+fn a_stream_that_is_deleted_at_any_moment_is_no_damage() {
+    for folder in [in_streams("GOING"), PathBuf::from(STREAMS)] {
+        for accesses in 0..16 {
+            let disk = Env::simulated(1);
+            disk.fs().create_dir_all(&in_streams("GOING/msgs")).unwrap();
+            let mut disk = busy(disk);
+            disk.doomed = (folder.clone(), AtomicU32::new(accesses));
+            let (status, text) = store(&disk.env(), &["check", "/data"]);
+            assert_eq!(status, SOUND, "{folder:?} after {accesses} accesses: {text}");
+        }
+    }
 }
 
 #[test]

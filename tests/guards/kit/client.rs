@@ -59,6 +59,11 @@ impl Client {
         Self { errors: Vec::new(), socket, received: HashMap::new(), sids: 0, pongs: 0 }
     }
 
+    /// Waits this many times as long as usual for the server.
+    pub fn stretch_patience(&self, times: u32) {
+        self.socket.get_ref().set_read_timeout(Some(PATIENCE * times)).unwrap();
+    }
+
     /// Sends bytes. If the server has closed the connection, the next read shows that.
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) {
         let _ = self.socket.get_mut().write_all(bytes.as_ref());

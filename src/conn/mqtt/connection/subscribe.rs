@@ -216,10 +216,7 @@ impl Connection {
         }
         // Other threads may be amid messages whose recipients they picked before this client listened.
         let (hub, account) = (&self.inner.who.hub, link.sessions.api.account.id);
-        let mut under_way = hub.rounds.under_way(|id| id == account);
-        while !under_way.is_over() {
-            tokio::task::yield_now().await;
-        }
+        hub.rounds.under_way(|id| id == account).over().await;
         link.sessions
             .retained
             .await_current(&link.sessions.api, link.sessions.is_standalone)

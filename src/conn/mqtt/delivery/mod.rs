@@ -191,7 +191,7 @@ impl Delivery<'_> {
         }
         let client = self.writer.client;
         if client.endpoint.close(CloseReason::SlowConsumerPendingBytes) {
-            client.log_error(&format!(
+            client.log_error(&self.sessions.api.account, &format!(
                 "Slow Consumer Detected: messages behind unacknowledged ones exceed max_pending of {max} bytes"
             ));
         }

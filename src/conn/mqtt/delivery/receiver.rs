@@ -7,7 +7,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
-use crate::broker::{Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
+use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
 use crate::conn::mqtt::api::{Stored, Then};
 use crate::conn::mqtt::names::{RELEASE, release};
 use crate::conn::mqtt::session::table::Sessions;
@@ -171,14 +171,17 @@ impl Receiver {
         }
     }
 
-    pub(crate) fn log_error(&self, text: &str) {
-        self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
+    /// Logs an error that leaves the connection open, within the budget of the client's account.
+    pub(crate) fn log_error(&self, account: &Account, text: &str) {
+        if account.may_log(&self.hub) {
+            self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
+        }
     }
 
     /// Logs the error and closes the connection.
     pub(crate) fn fail(&self, text: &str) {
         if self.endpoint.close(CloseReason::ProtocolViolation) {
-            self.log_error(text);
+            self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
         }
     }
 

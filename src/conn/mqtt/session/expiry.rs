@@ -103,18 +103,24 @@ impl Sessions {
         if !self.has(session) || session.holder().is_some() {
             return;
         }
-        match self.advance(session).await {
-            Ok(Some(wait)) => self.tend_after(session, wait),
-            Ok(None) => {}
-            Err(_) if !self.has(session) => {}
-            Err(problem) if problem.is(ApiError::WRONG_SEQUENCE) => self.abandon(session),
+        let wait = match self.advance(session).await {
+            Ok(wait) => wait,
+            Err(_) if !self.has(session) => return,
+            Err(problem) if problem.is(ApiError::WRONG_SEQUENCE) => return self.abandon(session),
             Err(problem) => {
                 let (id, account) = (&session.id, &self.api.account.name);
                 self.api.hub.log.warn(format_args!(
                     "Unable to update MQTT session {id:?} of account {account:?}, trying again: {problem}"
                 ));
-                self.tend_after(session, FAILED);
+                Some(FAILED)
             }
+        };
+        match (self.has_room_for(session, wait.is_some()), wait) {
+            (true, Some(wait)) => self.tend_after(session, wait),
+            (true, None) => {}
+            // Searches of the stream find it again, until it is due or there is room.
+            (false, Some(_)) => self.abandon(session),
+            (false, None) => self.remove(session),
         }
     }
 

@@ -4,10 +4,12 @@
 //! subs.rs      its subscriptions
 //! record.rs    its stored form
 //! table.rs     the sessions of an account
+//! cache.rs     how many of them stay in memory without a client
 //! expiry.rs    their deadlines
 //! orphans.rs   those whose server is gone
 //! ```
 
+mod cache;
 mod expiry;
 mod orphans;
 mod record;

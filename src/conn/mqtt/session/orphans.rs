@@ -1,5 +1,5 @@
-//! Takes over the deadlines of sessions that no server keeps: after a restart those of this server,
-//! and those of other servers that have stopped answering.
+//! Takes over the deadlines of sessions that no server keeps: those of this server after a restart
+//! or an eviction, and those of other servers that have stopped answering.
 
 use super::table::Sessions;
 use super::{Session, read_record};

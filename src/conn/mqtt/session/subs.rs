@@ -118,6 +118,10 @@ impl Subs {
         self.all.iter()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
     pub(crate) fn has_shared(&self) -> bool {
         self.shared > 0
     }

@@ -1,5 +1,6 @@
 //! The sessions of an account, and their takeover by new connections.
 
+use super::cache::Cached;
 use super::expiry::Deadlines;
 use super::orphans::Watch;
 use super::{Session, Unusable, read_record};
@@ -31,6 +32,8 @@ use crate::wire::mqtt::topic::{self, RESERVED};
 use crate::wire::subject;
 use hashbrown::{HashMap, HashSet};
 use serde::Deserialize;
+use std::borrow::Borrow;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
@@ -64,12 +67,38 @@ pub(crate) struct Sessions {
 #[derive(Debug, Default)]
 struct Table {
     /// By the hash of the client id, which is all that other servers announce.
-    by_hash: HashMap<Box<str>, Arc<Session>>,
+    by_hash: HashSet<ByHash>,
+    /// Those of them whose clients are away.
+    cached: Cached,
     /// Client ids whose session is being changed.
     busy: HashSet<String>,
     /// The time of each client id's latest takeover.
     replaced: HashMap<String, Mono>,
 }
+
+/// A session as its own key.
+#[derive(Debug)]
+struct ByHash(Arc<Session>);
+
+impl Borrow<str> for ByHash {
+    fn borrow(&self) -> &str {
+        &self.0.hash
+    }
+}
+
+impl Hash for ByHash {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash.hash(state);
+    }
+}
+
+impl PartialEq for ByHash {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.hash == other.0.hash
+    }
+}
+
+impl Eq for ByHash {}
 
 /// Ids of the service's subscriptions.
 const ANSWERS: &[u8] = b"1";
@@ -265,7 +294,7 @@ impl Sessions {
     }
 
     pub(crate) fn by_hash(&self, hash: &str) -> Option<Arc<Session>> {
-        self.table.lock().by_hash.get(hash).cloned()
+        self.table.lock().by_hash.get(hash).map(|known| known.0.clone())
     }
 
     /// Whether this server holds the session.
@@ -274,12 +303,29 @@ impl Sessions {
     }
 
     pub(crate) fn add(&self, session: &Arc<Session>) {
-        self.table.lock().by_hash.insert(session.hash.clone(), session.clone());
+        let mut table = self.table.lock();
+        table.cached.release(&session.hash);
+        table.by_hash.replace(ByHash(session.clone()));
     }
 
     pub(crate) fn remove(&self, session: &Session) {
-        self.table.lock().by_hash.remove(&session.hash);
+        {
+            let mut table = self.table.lock();
+            table.cached.release(&session.hash);
+            table.by_hash.remove(&*session.hash);
+        }
         self.deadlines.clear(&session.hash);
+    }
+
+    /// Charges a session whose client is away, if it fits.
+    pub(super) fn has_room_for(&self, session: &Session, has_deadline: bool) -> bool {
+        let (size, is_needed) = {
+            let state = session.lock();
+            (state.cached_size(), has_deadline || !state.outbox.is_blank())
+        };
+        let mut table = self.table.lock();
+        !table.by_hash.contains(&*session.hash)
+            || table.cached.admit(&session.hash, size, is_needed)
     }
 
     /// Forgets a session whose record may differ from the memory, and may still be this server's.
@@ -390,7 +436,7 @@ impl Sessions {
     }
 
     pub(crate) fn in_memory(&self) -> Vec<Arc<Session>> {
-        self.table.lock().by_hash.values().cloned().collect()
+        self.table.lock().by_hash.iter().map(|known| known.0.clone()).collect()
     }
 
     /// Applies `max_ack_pending` to all clients.

@@ -292,7 +292,7 @@ impl ClusterApi {
                 for consumer in assigned.consumers.values() {
                     changes.push(Change::ConsumerGone(Arc::new(consumer.without_request())));
                 }
-                changes.push(Change::StreamGone(Arc::new(assigned.stream.without_request())));
+                changes.push(Change::StreamGone(Arc::new(assigned.stream.purged())));
             }
             let (log, count) = (&self.ctx.hub.log, table.of_account(account).count());
             log.info(format_args!("Purge request for account {account} (streams: {count})"));

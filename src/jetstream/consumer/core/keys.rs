@@ -263,11 +263,12 @@ impl Core {
             }
             self.keys.iter_mut().for_each(|keys| _ = keys.ready.remove(&seq));
         }
-        let is_full = self.pending.deferred() >= self.most_deferred();
+        let is_full = self.pending.deferred() >= self.most_pending();
         if is_full { Err(StopReason::AckPending) } else { Ok(false) }
     }
 
-    fn most_deferred(&self) -> usize {
+    /// The limit of `max_ack_pending`, which deferred messages and letters have each.
+    pub(super) fn most_pending(&self) -> usize {
         usize::try_from(self.config.max_ack_pending).ok().filter(|it| *it > 0).unwrap_or(usize::MAX)
     }
 
@@ -306,7 +307,7 @@ impl Core {
 
     fn defer(&mut self, seq: u64, now: i64, out: &mut dyn Outlet) {
         let consumer_seq = self.delivered.consumer_seq.saturating_add(1);
-        let most = self.most_deferred();
+        let most = self.most_pending();
         self.delivered.consumer_seq = consumer_seq;
         self.advance(seq);
         self.pending.push(Entry::new(seq, consumer_seq, now));

@@ -69,7 +69,7 @@ impl Core {
         if sleeps || none_removed && after(counted) == 0 {
             return Some(self.left());
         }
-        if !matches!(self.filters.get(), Filter::All) {
+        if !matches!(self.filters.get(&self.config), Filter::All) {
             return None;
         }
         if none_removed {
@@ -105,7 +105,7 @@ impl Core {
                 source.removals.caused_recount(self.lag.recount);
                 return Ok(());
             };
-            let filter = self.filters.get();
+            let filter = self.filters.get(&self.config);
             // Removals cannot concern a consumer without undelivered or pending messages.
             let is_idle =
                 self.left() == 0 && self.pending.is_empty() && self.redelivered.is_empty();
@@ -156,7 +156,7 @@ impl Core {
         from: u64,
         state: &StreamState,
     ) -> Result<u64, StoreError> {
-        let filter = self.filters.get();
+        let filter = self.filters.get(&self.config);
         if matches!(filter, Filter::All | Filter::Literal(_)) {
             self.lag.break_even = 0;
             return Ok(source.store.num_pending(from, filter, false)?.0);
@@ -189,7 +189,7 @@ impl Core {
         if end <= self.next.saturating_add(FEW) {
             return self.next;
         }
-        let filter = self.filters.get();
+        let filter = self.filters.get(&self.config);
         (self.next..end).find(|seq| source.matches(*seq, filter).unwrap_or(true)).unwrap_or(end)
     }
 

@@ -214,13 +214,17 @@ impl Core {
             // No client has had it yet.
             return true;
         }
+        // A message that was given up earlier has no place in `max_ack_pending`, which would bound
+        // what the client makes its letter hold.
+        let has_place = held.is_some() || letters.open.len() < self.most_pending();
         let counted = self.deliveries(seq);
         let Some(letters) = &mut self.letters else { return false };
         if had.is_none() {
-            letters.add(seq, Reason::Term, counted, text);
+            letters.add(seq, Reason::Term, counted, if has_place { text } else { "" });
             self.pending.hold(seq, Held::Terminated);
         }
-        if let Some(letter) = letters.open.get_mut(&seq).filter(|_| !reply.is_empty()) {
+        if let Some(letter) = letters.open.get_mut(&seq).filter(|_| has_place && !reply.is_empty())
+        {
             letter.replies.insert(0, reply.into());
             letter.replies.truncate(REPLIES_MAX);
         }

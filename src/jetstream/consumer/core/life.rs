@@ -92,7 +92,7 @@ impl Core {
 
     fn start(&mut self, source: &mut Source<'_>, one_per_subject: bool) -> Result<u64, StoreError> {
         let state = source.store.fast_state();
-        let filter = self.filters.get();
+        let filter = self.filters.get(&self.config);
         Ok(match self.config.deliver_policy {
             _ if self.config.opt_start_seq != 0 => self.config.opt_start_seq,
             DeliverPolicy::All | DeliverPolicy::ByStartSequence => state.first_seq,

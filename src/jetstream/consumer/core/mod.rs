@@ -183,7 +183,8 @@ pub enum StopReason {
 #[derive(Debug)]
 enum Filters {
     All,
-    One(Box<[u8]>),
+    /// It is read from the configuration.
+    One,
     Several(Box<SimpleSublist>),
 }
 
@@ -193,7 +194,7 @@ impl Filters {
         let mut subjects = one.into_iter().chain(&config.filter_subjects).map(String::as_bytes);
         match (subjects.next(), subjects.next()) {
             (None, _) => Self::All,
-            (Some(one), None) => Self::One(one.into()),
+            (Some(_), None) => Self::One,
             (Some(one), Some(two)) => {
                 let mut set = SimpleSublist::new();
                 for subject in [one, two].into_iter().chain(subjects) {
@@ -205,10 +206,13 @@ impl Filters {
         }
     }
 
-    fn get(&self) -> Filter<'_> {
+    /// `config` is the one that they were made of.
+    fn get<'a>(&'a self, config: &'a ConsumerConfig) -> Filter<'a> {
         match self {
             Self::All => Filter::All,
-            Self::One(subject) => Filter::of(subject),
+            Self::One => Filter::of(
+                config.filter_subjects.first().unwrap_or(&config.filter_subject).as_bytes(),
+            ),
             Self::Several(set) => Filter::Set(set),
         }
     }
@@ -460,7 +464,7 @@ impl Core {
             self.first.pop_front();
         }
         let start = self.search_start(source);
-        match source.store.load_next(self.filters.get(), start, source.message) {
+        match source.store.load_next(self.filters.get(&self.config), start, source.message) {
             Ok(()) => self.send_new(source, reply, now, out),
             Err(StoreError::Eof | StoreError::NotFound) => {
                 // No message up to the stream's end matches.
@@ -626,7 +630,7 @@ impl Core {
 
     /// Whether this consumer still needs a message.
     pub fn needs(&self, seq: u64, subject: &[u8]) -> bool {
-        if !self.filters.get().matches(subject) {
+        if !self.filters.get(&self.config).matches(subject) {
             return false;
         }
         let waits = match self.config.ack_policy {
@@ -652,7 +656,7 @@ impl Core {
 
     /// Whether messages of this subject are delivered.
     pub fn takes(&self, subject: &[u8]) -> bool {
-        self.filters.get().matches(subject)
+        self.filters.get(&self.config).matches(subject)
     }
 
     /// The next deadline, if there is one.

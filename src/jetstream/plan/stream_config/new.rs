@@ -77,11 +77,12 @@ pub fn check_restore(
     // A new stream cannot be sealed, but backups of sealed ones exist.
     let sealed = std::mem::take(&mut config.sealed);
     let before = config.metadata.clone();
-    match check_new(config, setting)? {
-        Creation::New(mut config) => {
+    match check_new(config, setting) {
+        Ok(Creation::New(mut config)) => {
             metadata::restore_level(&mut config.metadata, &before).map_err(invalid)?;
             Ok(StreamConfig { sealed, ..*config })
         }
-        Creation::Same => Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
+        Err(error) if error != errors::STREAM_NAME_EXIST => Err(error),
+        Ok(Creation::Same) | Err(_) => Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
     }
 }

@@ -33,6 +33,22 @@ pub struct Batches(pub(super) HashMap<String, Batch>);
 #[derive(Debug, Default)]
 pub struct Committed(HashMap<String, LastMessage>);
 
+impl Committed {
+    /// A batch may end without a log entry. So before the table grows, this drops the expired ones,
+    /// and all but the `most` latest: no more can be open.
+    fn make_room(&mut self, most: usize, now_ns: i64) {
+        if self.0.len() < self.0.capacity().min(most.saturating_mul(2)) {
+            return;
+        }
+        self.0.retain(|_, last| last.ends_ns > now_ns);
+        let mut seqs: Vec<u64> = self.0.values().map(|last| last.stream_seq).collect();
+        if let Some(at) = seqs.len().checked_sub(most.saturating_add(1)) {
+            let (_, newest_dropped, _) = seqs.select_nth_unstable(at);
+            self.0.retain(|_, last| last.stream_seq > *newest_dropped);
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 struct LastMessage {
     reply: Vec<u8>,
@@ -211,12 +227,10 @@ impl Turn<'_> {
     pub(super) fn note_fast(&mut self, reply: &[u8], stream_seq: u64, time_ns: i64) -> bool {
         let Some(position) = BatchPosition::read(reply).flatten() else { return false };
         let ends_ns = time_ns.saturating_add(self.batch_limits().timeout_ns);
+        let (most, _) = self.batch_limits().fast;
         let Some(pipeline) = &mut self.ingest.pipeline else { return true };
+        pipeline.fast.make_room(most, self.now_ns);
         let open = &mut pipeline.fast.0;
-        // A batch may end without a log entry, so drop expired ones before the table grows.
-        if open.len() == open.capacity() {
-            open.retain(|_, last| last.ends_ns > self.now_ns);
-        }
         match position.operation {
             Operation::Commit => open.remove(&position.id),
             _ => {
@@ -363,6 +377,18 @@ impl Turn<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn batches_that_end_without_an_entry_do_not_pile_up() {
+        let mut committed = Committed::default();
+        for stream_seq in 1..1000 {
+            committed.make_room(10, 0);
+            let last = LastMessage { reply: Vec::new(), stream_seq, ends_ns: 1 };
+            committed.0.insert(stream_seq.to_string(), last);
+            assert!(committed.0.len() <= 20);
+        }
+        assert!((990..1000).all(|seq| committed.0.contains_key(&seq.to_string())));
+    }
 
     #[test]
     fn places_in_reply_subjects() {

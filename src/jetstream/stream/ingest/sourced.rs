@@ -61,6 +61,13 @@ impl Stream {
 }
 
 impl Turn<'_> {
+    fn warn_skipped(&self, why: std::fmt::Arguments<'_>) {
+        let (hub, name) = (&self.stream.ctx.hub, &self.stream.name);
+        if self.stream.account.upgrade().is_some_and(|account| account.account.may_log(hub)) {
+            hub.log.warn(format_args!("Stream {name} skips a sourced message{why}"));
+        }
+    }
+
     fn take_sourced(&mut self, message: &Sourced<'_>) -> Result<(), ApiError> {
         let Sourced { subject, headers, payload, place } = message;
         if let Some(error) = &self.failed {
@@ -88,15 +95,13 @@ impl Turn<'_> {
                 if self.rules.config.discard == DiscardPolicy::Old
                     && error == errors::stream_store_failed(StoreError::MaxBytes) =>
             {
-                let (log, name) = (&self.stream.ctx.hub.log, &self.stream.name);
-                log.warn(format_args!("Stream {name} skips a sourced message above its max_bytes"));
+                self.warn_skipped(format_args!(" above its max_bytes"));
                 return Ok(());
             }
             Err(Refusal::Error(error))
                 if error == errors::stream_store_failed(StoreError::TooLarge) =>
             {
-                let (log, name) = (&self.stream.ctx.hub.log, &self.stream.name);
-                log.warn(format_args!("Stream {name} skips a sourced message: {error}"));
+                self.warn_skipped(format_args!(": {error}"));
                 return Ok(());
             }
             Err(Refusal::Error(error)) => return Err(error),

@@ -44,6 +44,11 @@ impl Outbox {
         }
     }
 
+    /// Whether a new outbox could take its place.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.tables.is_none() && self.completed.is_none()
+    }
+
     /// The consumers' messages that have a packet identifier, in their order.
     pub(crate) fn identified(&self) -> impl Iterator<Item = (&Key, u16, Qos)> {
         let entries = self.tables.iter().flat_map(|tables| tables.entries.values());
