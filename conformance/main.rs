@@ -14,14 +14,15 @@
 //! | `CONFORMANCE_BINARY` | our server, if not the one that `cargo build` makes |
 //! | `NATS_SERVER_UPSTREAM` | an upstream `nats-server` to use as the oracle |
 //! | `CONFORMANCE_REQUIRE` | `1`: a case skipped for want of one of these or of an engine fails |
-//! | `RUST_TEST_THREADS` | run so many cases at once (default: two for each core) |
+//! | `RUST_TEST_THREADS` | run so many cases at once (default: three for each core) |
 //! | `CONFORMANCE_TIMES` | run each case so many times in a row (default 1) |
 //! | `CONFORMANCE_TIMEOUT` | seconds that a case may take (default 90) |
 //! | `CONFORMANCE_FAULTS` | seed, number of faults and servers of a random schedule (`scripts/faults`) |
 //! | `CONFORMANCE_MIX` | the servers of a cluster with JetStream (`scripts/mixes`) |
-//! | `CONFORMANCE_TRIES` | a case fails only when it fails so many times in a row (default 1); further tries run alone, and are printed |
-//! | `CONFORMANCE_PART` | a number: of the slow cases that passed before run only a part, another one for the next number; `stale`: run only cases whose source changed since they passed |
+//! | `CONFORMANCE_TRIES` | a case fails only when it fails so many times in a row (default 1); further tries run alone, and are printed; a known fault gets one try |
+//! | `CONFORMANCE_PART` | a number: of the slow cases that passed before run only a part, first those of what changed, and others for the next number; `stale`: run only cases whose source changed since they passed |
 //! | `CONFORMANCE_RECORD` | append one line per case (name, outcome, passes, version, seconds, tries, reason) to this file |
+//! | `CONFORMANCE_SUMMARY` | also write the summary that ends a run to this file |
 
 #![recursion_limit = "256"]
 // The harness stands outside the server: it drives processes, files and sockets of its own.

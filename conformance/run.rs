@@ -38,7 +38,7 @@ pub(crate) fn main(args: &[String]) -> CommandOutcome {
     // A wire case mostly waits for its server: more of them than cores, but not all at once.
     let cores = thread::available_parallelism().map_or(2, usize::from);
     let threads = var("RUST_TEST_THREADS").and_then(|count| count.parse().ok());
-    args.test_threads.get_or_insert(threads.unwrap_or((2 * cores).clamp(2, 16)));
+    args.test_threads.get_or_insert(threads.unwrap_or((3 * cores).clamp(2, 16)));
     let left_out = match var("CONFORMANCE_PART").as_deref() {
         Some("stale") => Some(LeftOut::all_that_passed(plan.server_name())?),
         Some(number) => Some(LeftOut::of_run(number.parse()?, plan.server_name())?),
@@ -65,7 +65,11 @@ pub(crate) fn main(args: &[String]) -> CommandOutcome {
     let conclusion = libtest_mimic::run(&args, trials);
     container::clean_up();
     if !args.list {
-        print!("{}", runs::summary(&plan.runs.lock().unwrap()));
+        let summary = runs::summary(&plan.runs.lock().unwrap());
+        print!("{summary}");
+        if let Some(path) = var("CONFORMANCE_SUMMARY") {
+            std::fs::write(path, summary)?;
+        }
     }
     if let Some(left_out) = left_out {
         println!("{left_out}");
@@ -133,11 +137,14 @@ impl Plan {
             (Ok(target), _) => target,
             (Err(reason), _) => return self.skipped(name, reason, self.required),
         };
-        let began = Instant::now();
-        let mut most_tries = 1;
+        let fault = known_fault(name).filter(|_| target.is_rust());
+        let tries_max = if fault.is_some() { 1 } else { self.tries };
+        let (mut most_tries, mut took_all) = (1, Duration::ZERO);
         for passes in 0..self.times {
-            let (outcome, tries) = self.attempt(name, || run_once(case, target));
+            let Attempt { outcome, tries, took } =
+                self.attempt(name, tries_max, || run_once(case, target));
             most_tries = most_tries.max(tries);
+            took_all += took;
             match outcome {
                 Outcome::Passed => {}
                 // A server that does nothing is in no container, whatever this machine has.
@@ -145,9 +152,8 @@ impl Plan {
                     return self.skipped(name, &reason, self.required && !target.is_fake());
                 }
                 Outcome::Failed(message) => {
-                    let fault = known_fault(name).filter(|_| target.is_rust());
                     let ending = fault.map_or(Ending::Failed, |why| Ending::KnownFault(why.into()));
-                    self.note(name, ending, passes, most_tries, began.elapsed());
+                    self.note(name, ending, passes, most_tries, took);
                     return match fault {
                         Some(fault) => {
                             Ok(Completion::ignored_with(format!("a known fault: {fault}")))
@@ -157,27 +163,28 @@ impl Plan {
                 }
             }
         }
-        self.note(name, Ending::Passed, self.times, most_tries, began.elapsed() / self.times);
+        self.note(name, Ending::Passed, self.times, most_tries, took_all / self.times);
         Ok(Completion::Completed)
     }
 
-    /// Repeats `run` until it passes or has used its tries, and counts them. Further tries have the
-    /// machine to themselves, since the load that made a server miss its deadlines would still be there.
-    fn attempt(&self, name: &str, run: impl Fn() -> Outcome) -> (Outcome, u32) {
-        let mut outcome = {
-            let _shared = self.machine.read();
-            run()
+    /// Repeats `run` until it passes or has had `tries_max` tries. Further tries have the machine to
+    /// themselves, since the load that made a server miss its deadlines would still be there.
+    fn attempt(&self, name: &str, tries_max: u32, run: impl Fn() -> Outcome) -> Attempt {
+        let timed = |tries| {
+            let began = Instant::now();
+            Attempt { outcome: run(), tries, took: began.elapsed() }
         };
-        let mut tries = 1;
-        while tries < self.tries {
-            let Outcome::Failed(message) = &outcome else { break };
-            let reason: Vec<_> = message.lines().take(2).collect();
-            eprintln!("trying {name} again: {}", reason.join(" "));
+        let mut attempt = {
+            let _shared = self.machine.read();
+            timed(1)
+        };
+        while attempt.tries < tries_max {
+            let Outcome::Failed(message) = &attempt.outcome else { break };
+            eprintln!("trying {name} again: {message}");
             let _alone = self.machine.write();
-            outcome = run();
-            tries += 1;
+            attempt = timed(attempt.tries + 1);
         }
-        (outcome, tries)
+        attempt
     }
 
     /// A suite of the differential mode, against the oracle's answers that are kept.
@@ -195,15 +202,14 @@ impl Plan {
                     differential::compare_with_golden(suite, target.binary())
                         .map_or_else(Outcome::Failed, |()| Outcome::Passed)
                 };
-                let began = Instant::now();
                 // Scripts take silence for an answer, so a stalled server looks like a difference.
-                match self.attempt(name, compare) {
-                    (Outcome::Failed(message), tries) => {
-                        self.note(name, Ending::Failed, 0, tries, began.elapsed());
+                match self.attempt(name, self.tries, compare) {
+                    Attempt { outcome: Outcome::Failed(message), tries, took } => {
+                        self.note(name, Ending::Failed, 0, tries, took);
                         Err(Failed::from(message))
                     }
-                    (_, tries) => {
-                        self.note(name, Ending::Passed, 1, tries, began.elapsed());
+                    Attempt { tries, took, .. } => {
+                        self.note(name, Ending::Passed, 1, tries, took);
                         Ok(Completion::Completed)
                     }
                 }
@@ -234,6 +240,15 @@ impl Plan {
 fn known_fault(case: &str) -> Option<&'static str> {
     let faults = KNOWN_FAULTS.lines().filter_map(|line| line.split_once('\t'));
     faults.filter(|(name, _)| *name == case).map(|(_, fault)| fault).next()
+}
+
+/// The last try of a case.
+struct Attempt {
+    outcome: Outcome,
+    /// How many there were.
+    tries: u32,
+    /// Without the wait for other cases.
+    took: Duration,
 }
 
 enum Outcome {

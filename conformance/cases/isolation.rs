@@ -147,7 +147,7 @@ async fn pair(cx: &Cx, config: impl Fn(&str) -> String) -> Vec<Server> {
             format!("name: C, listen: '127.0.0.1:{own}', routes: ['nats://127.0.0.1:{other}']");
         let server =
             cx.server(&format!("{}cluster {{ {cluster} }}", config(&format!("S{own}")))).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         servers.push(server);
     }
     for server in &servers {
@@ -433,9 +433,8 @@ async fn configured_secrets_show_nowhere(cx: Cx) {
     ]
     .join("\n");
     let server = cx.server(&config).await;
-    for expected in ["Error ", "authentication error", "Failed to reload"] {
-        server.allow_errors(expected);
-    }
+    server.allow_lost_peers();
+    server.allow_errors("authentication error");
     let gateway = crate::cases::superclusters::port(&server).await;
     let leaf = crate::cases::peers::leaf_port(&server).await;
     for port in [server.port(), server.port_of("cluster"), gateway, leaf] {

@@ -45,7 +45,7 @@ pub(crate) async fn hub(cx: &Cx, block: &str, more: &str) -> Server {
     let config =
         format!("no_sys_acc: true\nleafnodes {{ listen: '127.0.0.1:-1'\n{block}\n}}\n{more}\n");
     let hub = cx.server(&config).await;
-    hub.allow_errors("Error ");
+    hub.allow_lost_peers();
     hub
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn node(cx: &Cx, remotes: &str, more: &str) -> Server {
         "no_sys_acc: true\nleafnodes {{ reconnect: '100ms', remotes: [{remotes}] }}\n{more}\n"
     );
     let node = cx.server(&config).await;
-    node.allow_errors("Error ");
+    node.allow_lost_peers();
     node
 }
 

@@ -26,7 +26,7 @@ crate::cases! {
 
 /// The other server's cases start here; see `Target::other`.
 fn other(cx: &Cx) -> Cx {
-    Cx::new(cx.target().other().unwrap_or_else(|why| panic!("{why}")))
+    Cx::new(cx.target().other_or_skip())
 }
 
 async fn member(cx: &Cx, name: &str, routes: &[String], more: &str) -> Server {
@@ -35,7 +35,7 @@ async fn member(cx: &Cx, name: &str, routes: &[String], more: &str) -> Server {
         routes.join(", ")
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -109,7 +109,7 @@ async fn a_rolling_replacement(cx: Cx) {
     };
     let start = async |cx: &Cx, at: usize| {
         let server = cx.server(&config(at)).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server
     };
     let mut servers = Vec::new();
@@ -207,7 +207,7 @@ async fn jetstream_of_other_clusters(cx: Cx) {
     let (servers, _) = jetstream_cluster(&cx, &gateway).await;
     let remotes = [("C", superclusters::port(&servers[0]).await)];
     let own = cx.server(&superclusters::gateway("A", &remotes, "")).await;
-    own.allow_errors("Error ");
+    own.allow_lost_peers();
     superclusters::connected(&own, 1, 3).await;
     uses_jetstream(&own).await;
 }
@@ -227,7 +227,7 @@ async fn jetstream_cluster(cx: &Cx, more: &str) -> (Vec<Server>, [String; 3]) {
             routes.join(", ")
         );
         let server = oracle.server(&config).await;
-        server.allow_errors("");
+        server.allow_lost_peers();
         servers.push(server);
     }
     meshed(&servers, &[8; 3]).await;

@@ -10,12 +10,14 @@ mod drop_in;
 mod faults;
 mod field;
 mod internal;
+#[path = "../../interop/cases/mod.rs"]
 mod interop;
 mod isolation;
 mod js;
 mod jwt;
 mod leafs;
 mod logger;
+mod lost_peers;
 mod machine;
 mod metrics;
 mod mixed;

@@ -12,7 +12,7 @@ pub(crate) const CLUSTER: &str = "no_sys_acc: true\ncluster { name: C, listen: '
 pub(crate) async fn alone(cx: &Cx, extra: &str) -> Server {
     let server = cx.server(&format!("{CLUSTER}{extra}")).await;
     // It tries to reach those who left.
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 

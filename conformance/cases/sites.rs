@@ -33,7 +33,7 @@ pub(crate) async fn launch(cxs: [&Cx; 3], more: impl Fn(&str) -> String) -> [Ser
         let server =
             cx.server(&format!("server_name: {name}\n{links}\n{leafs}\n{}", more(name))).await;
         // It tries to reach those that have ended.
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server
     };
     let b1 = start(cxs[2], "B1", gateway("B", &[], "")).await;
@@ -70,7 +70,7 @@ pub(crate) async fn leaf(cx: &Cx, name: &str, hub: &Server, users: &[&str], more
     let remotes: String = users.iter().map(remote).collect();
     let block = format!("leafnodes {{ listen: '127.0.0.1:-1', remotes: [{remotes}] }}");
     let leaf = cx.server(&format!("server_name: {name}\n{block}\n{more}")).await;
-    leaf.allow_errors("Error ");
+    leaf.allow_lost_peers();
     for user in users {
         settle(&[hub, &leaf], user).await;
     }

@@ -24,7 +24,7 @@ pub(crate) async fn member(cx: &Cx, cluster: &str, remotes: &[Remote<'_>], extra
     let config = format!("no_sys_acc: true\n{}{extra}\n", gateway(cluster, remotes, ""));
     let server = cx.server(&config).await;
     // It tries to reach those who left.
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 

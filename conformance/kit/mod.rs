@@ -38,7 +38,7 @@ pub(crate) use launch::{Exit, Launch};
 pub(crate) use raw::{Msg, Raw};
 pub(crate) use server::Server;
 pub(crate) use target::{Target, patience};
-pub(crate) use wait::{PATIENCE, eventually, free_port, never};
+pub(crate) use wait::{PATIENCE, eventually, free_port, needs_ipv6, never};
 
 use log::Log;
 

@@ -67,6 +67,11 @@ impl Target {
         }
     }
 
+    /// [`Target::other`]. Skips the case if it cannot be had.
+    pub(crate) fn other_or_skip(&self) -> Self {
+        self.other().unwrap_or_else(|reason| resume_unwind(Box::new(Skip(reason))))
+    }
+
     /// A release of upstream's server. Skips the case if it cannot be had.
     pub(crate) fn upstream_release(version: &str) -> Self {
         let binary = if version == ORACLE_VERSION { oracle() } else { fetch_release(version) };

@@ -1,13 +1,14 @@
 //! Waiting without sleeping: for a condition, for its absence, for a port.
 
 use std::net::UdpSocket;
-use std::panic::Location;
+use std::panic::{Location, resume_unwind};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpSocket;
 
+use super::container::Skip;
 use super::patience;
 
 /// How long the kit waits for what should come at once, before it gives up.
@@ -69,6 +70,13 @@ pub(crate) fn free_port() -> u16 {
         .map(|_| first + NEXT.fetch_add(1, Ordering::Relaxed) % RANGE)
         .find(|&port| is_free(port))
         .expect("a free port")
+}
+
+/// Skips the case on a machine whose loopback interface has no IPv6 address.
+pub(crate) fn needs_ipv6() {
+    if let Err(error) = UdpSocket::bind("[::1]:0") {
+        resume_unwind(Box::new(Skip(format!("no IPv6 on the loopback interface: {error}"))));
+    }
 }
 
 /// Binds without listening: a process that another case starts holds a copy of the socket for a

@@ -1,6 +1,10 @@
 //! `cargo test --features conformance`: the cases, and the tests of the tool that keeps them.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod cargo;
+#[path = "../../tests/skips/mod.rs"]
+mod skips;
 
 use std::process::ExitCode;
 
@@ -9,10 +13,12 @@ fn main() -> ExitCode {
     // A run that names cases leaves the tool's tests out. They use the harness's build of the
     // libraries, since `cargo::harness` selects its package, too.
     let tool_tests = ["test", "--package", "conformance-tool"];
-    if args.is_empty() && cargo::harness(&tool_tests, None) != ExitCode::SUCCESS {
+    if args.is_empty() && cargo::harness(&tool_tests, None, None) != ExitCode::SUCCESS {
         return ExitCode::FAILURE;
     }
     let mut run = vec!["run", "--", "test"];
     run.extend(args.iter().map(String::as_str));
-    cargo::server().map_or_else(|failure| failure, |server| cargo::harness(&run, server))
+    let summary = skips::cases_file();
+    let run = |server| cargo::harness(&run, server, Some(&summary));
+    cargo::server().map_or_else(|failure| failure, run)
 }

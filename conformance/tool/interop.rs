@@ -5,7 +5,8 @@ use std::fmt::Write;
 
 use crate::tree::{Target, Tree};
 
-pub(crate) const ABOUT: &str = "This server among upstream's releases; in containers.";
+pub(crate) const ABOUT: &str = "This server among upstream's releases; in containers. JetStream needs \
+                                2.12 or later.";
 
 /// The matrix as a table in Markdown.
 pub(crate) fn table(tree: &Tree) -> Result<String, std::fmt::Error> {
@@ -15,7 +16,7 @@ pub(crate) fn table(tree: &Tree) -> Result<String, std::fmt::Error> {
         let Some((topology, release)) = function.rsplit_once("_with_") else { continue };
         let result = tree.current(Target::Rust, case);
         let outcome = result.map_or("not run", |result| result.outcome.as_str());
-        rows.entry(topology.replace('_', " "))
+        rows.entry(topology.replace('_', " ").replace("jetstream ", "JetStream: "))
             .or_default()
             .insert(release.replace('_', "."), outcome);
     }

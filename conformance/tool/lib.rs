@@ -33,6 +33,7 @@ mod revision;
 pub mod runs;
 mod simulator;
 pub mod source;
+mod touched;
 mod tree;
 mod unsupported_keys;
 mod uses;

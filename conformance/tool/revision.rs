@@ -35,6 +35,13 @@ impl Revision {
     }
 }
 
+/// The files of `src/` that differ from a commit, with uncommitted changes; or why git cannot tell.
+pub(crate) fn changed_since(root: &Path, commit: &str) -> Result<Vec<String>, String> {
+    // A file that moved counts in both folders.
+    let diff = ["diff", "--name-only", "--no-renames", "--relative", "-z", commit, "--", "src"];
+    Ok(git(root, &diff)?.split_terminator('\0').map(str::to_owned).collect())
+}
+
 fn git(root: &Path, args: &[&str]) -> Result<String, String> {
     let mut git = Command::new("git");
     // Inside a hook or a rebase, these would name a repository other than that of `root`.
@@ -58,6 +65,31 @@ mod tests {
         let author = ["-c", "user.name=a", "-c", "user.email=a@example.com"];
         git(root, &[&author[..], &["commit", "--no-gpg-sign", "-m", "a"]].concat()).unwrap();
         Revision::of(root).unwrap()
+    }
+
+    #[test]
+    fn changes_are_those_of_src_since_a_known_commit() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        assert!(changed_since(root, "0123456789ab").is_err());
+        if git(root, &["init"]).is_err() {
+            return;
+        }
+        fs::create_dir(root.join("src")).unwrap();
+        for file in ["src/edited.rs", "src/moved.rs", "src/same.rs"] {
+            fs::write(root.join(file), file).unwrap();
+        }
+        let first = commit(root).commit;
+        assert!(changed_since(root, &first).unwrap().is_empty());
+
+        fs::rename(root.join("src/moved.rs"), root.join("src/new.rs")).unwrap();
+        fs::write(root.join("README.md"), "words").unwrap();
+        commit(root);
+        fs::write(root.join("src/edited.rs"), "not committed").unwrap();
+        let changed = changed_since(root, &first).unwrap();
+        assert_eq!(changed, ["src/edited.rs", "src/moved.rs", "src/new.rs"]);
+        // As in a shallow clone.
+        assert!(changed_since(root, "0123456789ab").is_err());
     }
 
     #[test]

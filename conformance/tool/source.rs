@@ -12,6 +12,13 @@ use crate::uses::Uses;
 /// How a `cases!` block begins.
 const BLOCK: &str = "crate::cases! {\n";
 
+/// The folders of the cases and of what they use, each with its module in the harness.
+const FOLDERS: [(&str, &str); 3] = [
+    ("conformance/cases", "cases"),
+    ("conformance/kit", "kit"),
+    ("interop/cases", "cases::interop"),
+];
+
 /// All cases of the tree.
 pub struct Sources {
     pub cases: Vec<SourceCase>,
@@ -52,16 +59,18 @@ impl SourceCase {
 }
 
 impl Sources {
-    /// Reads every file under conformance/cases of the repository at `root`.
+    /// Reads the cases of the repository at `root`, and all that they may use.
     pub fn read(root: &Path) -> Result<Self, String> {
-        let folder = root.join("conformance");
-        let mut paths = rust_files(&folder.join("cases"))?;
-        paths.extend(rust_files(&folder.join("kit"))?);
-        paths.push(folder.join(RUNNER.0).with_extension("rs"));
-        let mut files = Vec::new();
-        for path in &paths {
-            let module = module_of(path.strip_prefix(&folder).expect("below the folder"));
-            files.push((module, read(path)?));
+        let runner = root.join("conformance").join(RUNNER.0).with_extension("rs");
+        let mut files = vec![(RUNNER.0.to_owned(), read(&runner)?)];
+        let mut paths = vec![runner];
+        for (folder, module) in FOLDERS {
+            let folder = root.join(folder);
+            for path in rust_files(&folder)? {
+                let below = path.strip_prefix(&folder).expect("below the folder");
+                files.push((module_of(&Path::new(module).join(below)), read(&path)?));
+                paths.push(path);
+            }
         }
         let uses = Uses::read(&files)?;
         let mut cases = Vec::new();

@@ -32,7 +32,8 @@ async fn one_name_for_all_servers(cx: Cx) {
             .with_mount(Mount::bind_mount(multi.to_string_lossy(), "/etc/host.conf"))
     });
     let joining = joining.start().await;
-    seed.allow_errors("Error ");
+    seed.allow_errors("Error trying to connect to route");
+    seed.allow_errors("Error flushing: ");
     routes_settle(&[4], async |_| joining.json("/routez").await).await;
     assert!(!joining.log().await.contains("127.0.0.1:6222 - rid"), "it has dialed itself");
     // Listeners on all interfaces advertise the address that others can reach.
@@ -54,7 +55,7 @@ async fn any_address_of_a_name(cx: Cx) {
             .with_mount(Mount::bind_mount(multi.to_string_lossy(), "/etc/host.conf"))
     });
     let node = node.start().await;
-    node.allow_errors("Error trying to connect");
+    node.allow_errors("Error trying to connect as leafnode");
     for last in 2..=4 {
         node.log_line(&format!("dial tcp 127.0.0.{last}:7422")).await;
     }

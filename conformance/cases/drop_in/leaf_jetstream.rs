@@ -67,6 +67,7 @@ async fn a_message_above_the_limit_of_the_hub_is_dropped(cx: Cx) {
     told(&leaf, "a", true).await;
     if cx.on_upstream() {
         hub.allow_errors(CUT);
+        leaf.allow_errors("Leafnode Error 'Maximum Payload Violation'");
     }
     let mut publisher = client(&leaf, "").await;
     // It only looks like a response of the server.

@@ -110,6 +110,7 @@ async fn account_info(server: &Server) -> Option<Value> {
 async fn a_single_hub_serves_a_leaf_node_in_its_domain(cx: Cx) {
     crate::exercises!("gap_areas", "12.4");
     let (hub, config) = single_hub(&cx).await;
+    hub.allow_failed_writes();
     let leaf = cx.server(&format!("jetstream {{ enabled: false, domain: d }}\n{config}")).await;
     eventually(PATIENCE, async || account_info(&leaf).await.is_some()).await;
     Js::new(&leaf).await.create("S", json!({})).await;

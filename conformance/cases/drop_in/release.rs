@@ -44,7 +44,8 @@ async fn no_peer_brings_the_reserved_name(cx: Cx) {
     let remote = format!("{{url: 'nats://{}'}}", listener.local_addr().unwrap());
     let block = format!("remotes: [{remote}]");
     let server = hub(&cx, &block, "cluster { listen: '127.0.0.1:-1' }").await;
-    server.allow_errors("is reserved");
+    server.allow_errors("cluster name is reserved");
+    server.allow_errors(r#"cluster name "_" is reserved"#);
     let route_port = server.json("/varz").await["cluster"]["cluster_port"].as_u64().unwrap();
     for port in [route_port as u16, leaf_port(&server).await] {
         let mut peer = Raw::tcp(([127, 0, 0, 1], port).into()).await;
@@ -131,9 +132,11 @@ async fn a_proxy_with_tls(cx: Cx) {
     let through = proxy(&own, port, &mut tasks).await;
     let trusts =
         |authority: &Authority| format!("tls {{ ca_file: '{}' }}", authority.ca().display());
+    // Only the first attempt is logged, so it must not time out on a busy machine.
     let remote = |of_proxy: &Authority| {
         format!(
-            "{{url: 'tls://127.0.0.1:{port}', {}, proxy {{ url: 'https://127.0.0.1:{through}', {} }}}}",
+            "{{url: 'tls://127.0.0.1:{port}', {},
+              proxy {{ url: 'https://127.0.0.1:{through}', timeout: '10s', {} }}}}",
             trusts(&authority),
             trusts(of_proxy)
         )

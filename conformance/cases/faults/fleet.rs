@@ -169,6 +169,21 @@ impl Fleet {
         }
     }
 
+    /// A new client of a running server, in the system account.
+    pub(super) async fn system_client(&self, at: usize) -> Js {
+        let addr = match &self.nodes[&at] {
+            Node::Process(server) => server.addr(),
+            Node::Container(host) => host.addr().await,
+        };
+        let options = ConnectOptions::with_user_and_password("sys".into(), "sys".into());
+        Js::connect(&[addr.to_string()], options).await
+    }
+
+    /// The name of the meta leader, if this server knows one.
+    pub(super) async fn meta_leader_seen_by(&self, at: usize) -> Value {
+        self.jsz(at).await["meta_cluster"]["leader"].take()
+    }
+
     /// What a server says of its own replica of a stream.
     pub(super) async fn replica(&self, at: usize, stream: &str) -> Value {
         let jsz = self.jsz(at).await;

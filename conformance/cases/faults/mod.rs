@@ -7,6 +7,7 @@
 //! | `workload.rs`, `checker.rs` | the clients, and what must hold of their history |
 //! | `jepsen.rs` | the schedules of the Jepsen report on NATS 2.12.1 |
 //! | `releases.rs` | clusters that mix releases, and rolling replacements |
+//! | `two_builds.rs` | the stories behind the JetStream rows of the interop matrix |
 //! | `reads.rs` | linearizable gets |
 //! | `endurance.rs` | upstream's long tests, at a small size |
 //! | `storage.rs` | single faults of disks, step by step |
@@ -34,6 +35,7 @@ mod rollbacks;
 mod sourcing;
 mod storage;
 mod successors;
+pub(crate) mod two_builds;
 mod unreadable;
 mod workload;
 

@@ -50,6 +50,8 @@ async fn a_source_that_asks_again_gets_the_jobs_it_missed(cx: Cx) {
     let js = cluster.js(0).await;
     js.stream("S", 3, json!({"retention": "workqueue"})).await;
     js.publish_many("S", 3).await;
+    // The consumer counts what its own server has, which may be a follower.
+    replicas_hold(&cluster, "S", [3, 1, 3]).await;
     for _ in 0..2 {
         let (response, deliveries) = ask_as_source(&js).await;
         let info: Value = serde_json::from_slice(&response.payload).unwrap();

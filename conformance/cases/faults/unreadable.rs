@@ -16,7 +16,15 @@ crate::cases! {
 
 /// Proposes an unknown operation, and waits until the health check of some server fails.
 async fn poison(cluster: &Cluster, group: &str, health: &str) -> usize {
-    (0..3).for_each(|at| cluster.server(at).allow_errors("[ERR]"));
+    for at in 0..3 {
+        for line in [
+            "ritical write error",
+            "could not decode an entry of",
+            "unknown meta entry op type: 255",
+        ] {
+            cluster.server(at).allow_errors(line);
+        }
+    }
     let sys = cluster.sys(0).await;
     sys.client.publish(format!("$NRG.P.{group}"), vec![255, 1, 2, 3].into()).await.unwrap();
     sys.client.flush().await.unwrap();
@@ -54,7 +62,8 @@ async fn in_the_log_of_an_asset(cx: Cx) {
     // No snapshot covers the entry, so a restart does not get around it.
     cluster.stop(failing).await;
     cluster.start(failing).await;
-    cluster.server(failing).allow_errors("[ERR]");
+    cluster.server(failing).allow_errors("ritical write error");
+    cluster.server(failing).allow_errors("could not decode an entry of");
     eventually(ELECTION, async || cluster.server(failing).get(of_consumer).await.status == 503)
         .await;
 }

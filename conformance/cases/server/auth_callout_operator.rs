@@ -275,7 +275,6 @@ async fn questions_and_answers_may_be_encrypted(cx: Cx) {
 
 async fn admitted_users_are_revoked(cx: Cx) {
     let realm = Realm::start(&cx, "").await;
-    realm.server.allow_errors("Revoked");
     let test = realm.operator.account(json!({}));
     let auth = Auth::new(&realm.operator, &[&test.key()], "");
     realm.push(&test.jwt).await;

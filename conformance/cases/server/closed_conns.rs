@@ -108,7 +108,7 @@ async fn wrong_or_no_password(cx: Cx) {
 async fn payload_too_long(cx: Cx) {
     crate::exercises!("gap_areas", "10.7");
     let server = cx.server("max_payload: 100").await;
-    server.allow_errors("maximum payload");
+    server.allow_errors("maximum payload exceeded");
     let mut c = server.raw().await;
     c.send("PUB foo.bar 1024\r\n").await;
     closed_with(&server, 1, "Maximum Message Payload Exceeded").await;

@@ -84,7 +84,7 @@ async fn delete(realm: &Realm, account: &Account) {
 
 async fn deletable(cx: &Cx) -> Realm {
     let realm = Realm::with(cx, Operator::new(), "type: full, allow_delete: true", JETSTREAM).await;
-    for expected in ["authentication error", "Account Authentication Expired", "expired"] {
+    for expected in ["authentication error", "Account Authentication Expired", "account expired"] {
         realm.server.allow_errors(expected);
     }
     realm

@@ -40,7 +40,7 @@ async fn time_limits_of_remotes(cx: Cx) {
                 remotes: [{{url: 'nats://{addr}', dial_timeout: '{remote}'}}] }}"
         );
         let server = cx.server(&config).await;
-        server.allow_errors("i/o timeout");
+        server.allow_errors("Error trying to connect as leafnode");
         server
     };
     let patient = join_all([("1h", "0s"), ("10ms", "1h"), ("1h", "-1s")].map(&start)).await;
@@ -61,7 +61,7 @@ async fn each_url_has_its_turn(cx: Cx) {
              leafnodes {{ reconnect: '10ms', remotes: [{{urls: {urls:?}, dont_randomize: {in_order}}}] }}"
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error trying to connect");
+        server.allow_errors("Error trying to connect as leafnode");
         let mut tried = Vec::new();
         for attempt in 1..=hosts.len() {
             let line = server.log_line(&format!("(attempt {attempt})")).await;

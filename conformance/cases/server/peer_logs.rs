@@ -33,7 +33,7 @@ async fn guarded(cx: &Cx, more: &str) -> (Server, [u16; 3]) {
         block.replace("user:", "account: A, user:"),
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let ports = [server.port_of("cluster"), port(&server).await, leaf_port(&server).await];
     (server, ports)
 }
@@ -161,7 +161,7 @@ async fn names_of_known_servers(cx: Cx) {
     );
     let server = cx.server(&config).await;
     server.allow_errors("authentication error");
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let known = ["localhost", "LocalHOST", "*", "*.0.0.1"];
     let unknown = ["local", "local*", "*.localhost", "localhost.x", "*.0.1", "127.0.0.*"];
     for name in known.into_iter().chain(unknown) {

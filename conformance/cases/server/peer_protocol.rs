@@ -41,7 +41,7 @@ async fn all_ports(cx: &Cx, each: &str, top: &str) -> Server {
          leafnodes {{ {listen}, min_version: 2.9.0\n{each}\n}}\nwebsocket {{ {listen}, no_tls: true }}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("[ERR]");
+    server.allow_lost_peers();
     server
 }
 
@@ -98,6 +98,10 @@ async fn line_with(raw: &mut Raw, text: &str) -> String {
 
 async fn messages_in_all_forms(cx: Cx) {
     let server = all_ports(&cx, "", "").await;
+    for line in ["Router parser ERROR", "Router parser error", "Header Size larger then TotalSize"]
+    {
+        server.allow_errors(line);
+    }
     let (mut client, mut other) =
         (log_in(server.addr(), "").await, linked(&server, "Router").await);
     client.send("SUB plain 1\r\nSUB queued baz 2\r\n").await;
@@ -151,6 +155,7 @@ fn messages_cut_anywhere() {
 
 async fn servers_may_send_longer_lines(cx: Cx) {
     let server = all_ports(&cx, "", "max_control_line: 256").await;
+    server.allow_errors("maximum control line exceeded");
     let mut client = server.raw_connected().await;
     client.send(format!("PUB {} 0\r\n\r\n", "x".repeat(300))).await;
     client.expect_err("maximum control line exceeded").await;
@@ -165,7 +170,8 @@ async fn servers_may_send_longer_lines(cx: Cx) {
 
 async fn limits_hold_for_leaf_nodes(cx: Cx) {
     let server = crate::cases::leafs::hub(&cx, "", "max_payload: 16\nmax_subscriptions: 1").await;
-    server.allow_errors("maximum ");
+    server.allow_errors("maximum payload exceeded");
+    server.allow_errors("maximum subscriptions exceeded");
     for line in ["LMSG foo 17\r\n", "HMSG foo 4 17\r\n"] {
         let mut other = linked(&server, "Leafnode").await;
         other.send("LMSG foo 16\r\n0123456789abcdef\r\n").await;
@@ -192,6 +198,8 @@ async fn limits_hold_for_leaf_nodes(cx: Cx) {
 async fn only_clients_may_skip_connect(cx: Cx) {
     let top = "authorization { users: [{user: guest, password: p}] }\nno_auth_user: guest";
     let server = all_ports(&cx, "authorization { user: u, password: p, timeout: 1 }", top).await;
+    server.allow_errors("authentication error");
+    server.allow_errors("Authorization Violation");
     let mut client = server.raw().await;
     client.info().await;
     client.flush().await;
@@ -221,6 +229,7 @@ async fn the_default_user_keeps_its_restrictions(cx: Cx) {
             "authorization {{ users: [{{user: guest, password: p, {restriction}}}] }}\nno_auth_user: guest"
         );
         let server = all_ports(&cx, "", &top).await;
+        server.allow_errors("authentication error");
         let (mut client, mut browser) = (server.raw().await, Opening::new().open(&server).await);
         client.info().await;
         client.send("PING\r\n").await;
@@ -283,7 +292,18 @@ async fn bad_peers_harm_nobody_else(cx: Cx) {
     );
     let servers = [first, cx.server(&config).await];
     let server = &servers[0];
-    servers[1].allow_errors("[ERR]");
+    for line in [
+        r#"Rejecting connection, cluster name "other""#,
+        "cluster name from remote server conflicts",
+        r#"Remote server has a duplicate name: "own""#,
+        "connection rejected since minimum version required",
+        "parser ERROR",
+        "parser error: unknown operation",
+        "Error parsing URL from INFO",
+    ] {
+        server.allow_errors(line);
+    }
+    servers[1].allow_lost_peers();
     meshed(&servers, &[4, 4]).await;
     let newest =
         async || routes_of(&servers[1]).await.iter().map(|route| route["rid"].as_u64()).max();
@@ -421,6 +441,11 @@ async fn a_cluster_port_that_is_taken(cx: Cx) {
 async fn tls_timeouts_in_the_log(cx: Cx) {
     let (block, _) = tls_block(&cx, "timeout: 0.2");
     let server = all_ports(&cx, &block, &format!("debug: true\n{block}")).await;
+    for line in
+        ["TLS route handshake error", "TLS gateway handshake error", "TLS handshake timeout"]
+    {
+        server.allow_errors(line);
+    }
     let mut silent = vec![server.raw().await];
     for (link, _) in LINKS {
         silent.push(dial(&server, link).await);

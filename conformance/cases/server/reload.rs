@@ -61,7 +61,8 @@ async fn is_refused(server: &Server, fields: Value) {
 
 async fn without_a_file_there_is_no_reload(cx: Cx) {
     let server = cx.server_args(&["-a", "127.0.0.1", "-p", "-1"]).await;
-    server.allow_errors("Failed to reload");
+    server
+        .allow_errors("Failed to reload server configuration: can only reload config when a file");
     server.signal(rustix::process::Signal::HUP);
     let line = server.log_line("[ERR] Failed to reload server configuration: ").await;
     assert!(line.ends_with("can only reload config when a file is provided using -c or --config"));
@@ -343,7 +344,7 @@ async fn other_permissions(cx: Cx) {
         "subscribe: { deny: [ 'foo.bar' ] }",
     );
     let server = cx.server(&before).await;
-    server.allow_errors("Violation");
+    server.allow_errors(r#"Publish Violation - Subject "req.foo""#);
     let mut alice = connected(&server, json!({"user": "alice", "pass": "foo"})).await;
     let mut bob = connected(&server, json!({"user": "bob", "pass": "bar"})).await;
     let mut susan = connected(&server, json!({"user": "susan", "pass": "baz"})).await;
@@ -388,7 +389,6 @@ async fn a_queue_group_that_is_denied_now(cx: Cx) {
         )
     };
     let server = cx.server(&config("")).await;
-    server.allow_errors("Violation");
     let mut c = connected(&server, json!({"user": "u", "pass": "p"})).await;
     c.send("SUB admin.secret workers 1\r\nSUB admin.secret others 2\r\n").await;
     c.flush().await;
@@ -437,7 +437,7 @@ async fn the_user_of_those_who_name_none(cx: Cx) {
     };
     let before = config(&user("p", "foo"), "");
     let server = cx.server(&before).await;
-    server.allow_errors("Violation");
+    server.allow_errors(r#"Subscription Violation - Subject "foo""#);
     server.allow_errors("authentication error");
     for first in ["", "CONNECT {\"verbose\":false}\r\n"] {
         server.reload(&before).await;

@@ -62,7 +62,16 @@ async fn for_routes_gateways_and_websockets(cx: Cx) {
         let config = format!("{listener} {{ {name} listen: '127.0.0.1:-1', {} }}", block(&old));
         let server = cx.server(&config).await;
         // The case shows no certificate of its own, and leaves after the handshake.
-        server.allow_errors("handshake error");
+        server.allow_failed_writes();
+        for line in [
+            "TLS route handshake error",
+            "TLS gateway handshake error",
+            "websocket: TLS handshake error",
+            "websocket handshake error: EOF",
+            "websocket handshake error: Connection reset by peer",
+        ] {
+            server.allow_errors(line);
+        }
         let port = match listener {
             "gateway" => superclusters::port(&server).await,
             _ => server.port_of(listener),

@@ -70,7 +70,11 @@ async fn passwords_of_routes(cx: Cx) {
     let with = |login: &str| cluster("b", &format!("'nats://{login}127.0.0.1:{port}'"), "");
     let second = cx.server(&with("")).await;
     let servers = [first, second];
-    servers.iter().for_each(|server| server.allow_errors(""));
+    for server in &servers {
+        server.allow_lost_peers();
+        server.allow_errors("authentication error");
+        server.allow_errors("Route Error 'Authorization Violation'");
+    }
     formed(&servers).await;
     let [first, second] = &servers;
     let mut sub = second.raw_connected().await;
@@ -101,7 +105,9 @@ async fn routes_come_and_go(cx: Cx) {
     let mut first = cx.launch().config(&cluster("a", "", "")).start().await;
     let other = cx.server(&cluster("c", "", "")).await;
     let own = cx.server(&cluster("b", &route_to(&first), "")).await;
-    [&first, &other, &own].iter().for_each(|server| server.allow_errors("Error "));
+    for server in [&first, &other, &own] {
+        server.allow_lost_peers();
+    }
     eventually(PATIENCE, async || remotes(&own).await.len() == 1).await;
     let mut sub = own.raw_connected().await;
     sub.send("SUB foo 1\r\n").await;
@@ -127,7 +133,7 @@ async fn what_other_servers_are_told(cx: Cx) {
         format!("client_advertise: 'me:1'\ncluster {{ listen: '127.0.0.1:-1', {more} }}")
     };
     let server = cx.server(&config("name: abc")).await;
-    server.allow_errors("");
+    server.allow_failed_writes();
     let port = server.port_of("cluster");
     let told = async || {
         let mut raw = Raw::tcp(([127, 0, 0, 1], port).into()).await;
@@ -167,7 +173,7 @@ async fn subjects_that_cross_routes(cx: Cx) {
     let routes = route_to(&first);
     let second = cx.server(&config("b", &routes, &allow("foo", "foo"))).await;
     let servers = [first, second];
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    servers.iter().for_each(Server::allow_lost_peers);
     formed(&servers).await;
     let [first, second] = &servers;
     let mut subs = Vec::new();
@@ -225,7 +231,7 @@ async fn subjects_that_cross_pools(cx: Cx) {
             let routes = route_to(&first);
             let second = cx.server(&config("b", &routes, "foo")).await;
             let servers = [first, second];
-            servers.iter().for_each(|server| server.allow_errors("Error "));
+            servers.iter().for_each(Server::allow_lost_peers);
             formed(&servers).await;
             let [first, second] = &servers;
             let mut sub = enter(first, "a").await;
@@ -262,14 +268,14 @@ async fn users_change_and_interest_stays(cx: Cx) {
         )
     };
     let first = cx.server(&users("")).await;
-    first.allow_errors("Error ");
+    first.allow_lost_peers();
     let mut sub = enter(&first, "a").await;
     sub.send("SUB foo 1\r\n").await;
     sub.flush().await;
     for more in ["{ user: b, password: b }", ""] {
         first.reload(&users(more)).await;
         let second = cx.server(&cluster("b", &route_to(&first), "")).await;
-        second.allow_errors("Error ");
+        second.allow_lost_peers();
         knows(&second, "foo", true).await;
         second.raw_connected().await.send("PUB foo 2\r\nok\r\n").await;
         assert_eq!(sub.read_msg().await.payload, "ok");
@@ -288,7 +294,6 @@ async fn other_exports_and_imports_of_streams(cx: Cx) {
         )
     };
     let server = cx.server(&config("foo.*", "xxx", "foo.*", "here")).await;
-    server.allow_errors("Violation");
     let mut from = enter(&server, "a").await;
     let mut to = enter(&server, "b").await;
     to.send("SUB foo.bar 1\r\nSUB foo.baz 2\r\nSUB foo.bat 3\r\nSUB here.private.b.* 4\r\nSUB own 5\r\n").await;
@@ -332,7 +337,7 @@ async fn other_exports_and_imports_of_services(cx: Cx) {
     let first = cx.server(&config("", &import("pub.one", "one"))).await;
     let second = cx.server(&cluster("b", &route_to(&first), "")).await;
     let servers = [first, second];
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    servers.iter().for_each(Server::allow_lost_peers);
     servers[1].allow_errors("Unknown account");
     formed(&servers).await;
     let [first, _] = &servers;
@@ -367,7 +372,7 @@ async fn leaf_nodes_find_the_same_port(cx: Cx) {
         )
     };
     let server = cx.server(&config("A")).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let port = leaf_port(&server).await;
     server.reload(&config("A")).await;
     assert_eq!(leaf_port(&server).await, port);
@@ -380,7 +385,7 @@ async fn hubs_come_and_go(cx: Cx) {
     let hub = "leafnodes { listen: '127.0.0.1:-1' }, accounts {
         X { users: [{ user: x, password: x }] }, Y { users: [{ user: y, password: y }] } }";
     let hub = cx.server(hub).await;
-    hub.allow_errors("Error ");
+    hub.allow_lost_peers();
     let port = leaf_port(&hub).await;
     let config = |remotes: &[(&str, &str, &str)]| {
         let remotes: Vec<String> = remotes
@@ -399,7 +404,7 @@ async fn hubs_come_and_go(cx: Cx) {
     };
     let (a, b) = (("x", "A", ""), ("y", "B", ""));
     let server = cx.server(&config(&[a])).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     for (remotes, connected) in [
         (&[a][..], &["A"][..]),
         (&[a, b], &["A", "B"]),

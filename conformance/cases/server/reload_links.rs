@@ -26,7 +26,7 @@ crate::cases! {
 async fn member(cx: &Cx, options: &str) -> Server {
     let block = CLUSTER.replace("name: C,", &format!("name: C, {options},"));
     let server = cx.server(&format!("{block}debug: true")).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 

@@ -125,7 +125,7 @@ async fn mappings_beside_jetstream(cx: Cx) {
             cluster {{ name: C, listen: '127.0.0.1:{port}', routes: {routes} }}
             accounts {{ $SYS {{ users: [{{user: sys, password: sys}}] }} }}");
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         servers.push(server);
     }
     let options = async_nats::ConnectOptions::new().request_timeout(Some(PATIENCE / 10));
@@ -166,7 +166,7 @@ async fn write_deadline(cx: Cx) {
         format!("{CLUSTER}leafnodes {{ listen: '127.0.0.1:-1' }}\nwrite_deadline: '700ms'");
     for interest in ["SUB foo 1", "RS+ $G foo", "LS+ foo"] {
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         let mut stalled = match interest {
             "SUB foo 1" => server.raw_connected().await,
             "LS+ foo" => leaf(&server, json!({"name": "leaf"})).await,
@@ -185,7 +185,7 @@ async fn route_pings(cx: Cx) {
     crate::exercises!("config_keys", "cluster|ping_interval", "cluster|ping_max");
     let pings = "ping_interval: '1s', ping_max: 1000";
     let server = cx.server(&CLUSTER.replace("name: C,", &format!("name: C, {pings},"))).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let mut silent = route(&server, "other").await.manual_pongs();
     // At the former settings, the route would stay longer than the kit waits.
     amend(&server, pings, "ping_interval: '10ms', ping_max: 3").await;

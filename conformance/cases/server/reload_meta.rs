@@ -70,7 +70,8 @@ async fn another_name_of_the_cluster(cx: Cx) {
     assert_eq!(js.stream("S", 1, json!({})).await["cluster"]["name"], "C");
     for at in 0..2 {
         // The servers refuse each other until both have the new name.
-        servers.server(at).allow_errors("cluster name");
+        servers.server(at).allow_errors("Rejecting connection, cluster name");
+        servers.server(at).allow_errors("cluster name from remote server conflicts");
     }
     amend_all(&mut servers, "name: C,", "name: D,").await;
     for at in 0..2 {

@@ -42,8 +42,8 @@ async fn signals_that_mean_nothing(cx: Cx) {
     let server = cx.server("").await;
     let numbers = [14, 24, 25, 26, 27, 29, 30].into_iter().chain(35..=64);
     for number in numbers {
-        let kill = std::process::Command::new("kill")
-            .args([format!("-{number}"), server.pid().to_string()])
+        let kill = std::process::Command::new("sh")
+            .args(["-c", &format!("kill -{number} {}", server.pid())])
             .status();
         assert!(kill.unwrap().success(), "{number}");
         server.raw_connected().await.flush().await;
@@ -279,7 +279,7 @@ async fn reload_reloads(cx: Cx) {
     server.log_line("Reloaded server configuration").await;
     // Without a file there is nothing to read again.
     let other = cx.server_args(&["-a", "127.0.0.1", "-p", "-1"]).await;
-    other.allow_errors("Failed to reload");
+    other.allow_errors("Failed to reload server configuration: can only reload config when a file");
     command(&cx, "reload", &other).await;
     let why = "can only reload config when a file is provided using -c or --config";
     other.log_line(&format!("Failed to reload server configuration: {why}")).await;

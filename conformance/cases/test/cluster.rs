@@ -28,7 +28,7 @@ crate::cases! {
 /// Two servers without a system account.
 pub(super) async fn two_servers(cx: &Cx, extra: &str) -> Vec<Server> {
     let servers = cluster(cx, 2, extra).await;
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    servers.iter().for_each(Server::allow_lost_peers);
     meshed(&servers, &[3, 3]).await;
     servers
 }
@@ -174,7 +174,7 @@ async fn queue_groups_survive_restarts(cx: Cx) {
             ports[3 - at]
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server
     };
     let mut servers = vec![start(0).await, start(1).await];
@@ -271,7 +271,7 @@ async fn imports_and_exports_of_routes(cx: Cx) {
                 "authorization {{ user: u, password: p, permissions {{ {permissions} }} }}"
             )))
             .await;
-        limited.allow_errors("Error ");
+        limited.allow_lost_peers();
         let mut inside = limited.raw_connected().await;
         inside.send("SUB foo 1\r\nSUB bar 2\r\nSUB baz 3\r\n").await;
         let other = cx

@@ -34,12 +34,14 @@ async fn clusters_with_tls(cx: Cx) {
     let second = cx.server(&config("b", &route_to(&first))).await;
     let third = cx.server(&config("c", &route_to(&second))).await;
     for server in [&second, &third] {
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
     }
     let plain =
         format!("cluster {{ name: C, listen: '127.0.0.1:-1', routes: [{}] }}", route_to(&first));
     let plain = cx.server(&plain).await;
-    plain.allow_errors("");
+    plain.allow_lost_peers();
+    plain.allow_errors("Router parser ERROR");
+    plain.allow_errors("Router parser error");
     first.log_line("TLS route handshake error").await;
     let servers = [first, second, third];
     formed(&servers).await;
@@ -62,13 +64,15 @@ async fn names_in_certificates(cx: Cx) {
         format!("cluster {{ name: C, listen: '127.0.0.1:-1', routes: [{routes}], {tls} }}")
     };
     let first = cx.server(&config("", "")).await;
-    first.allow_errors("");
+    first.allow_lost_peers();
+    first.allow_errors("TLS route handshake error");
     let strict = cx.server(&config("", &route_to(&first))).await;
-    strict.allow_errors("");
+    strict.allow_lost_peers();
+    strict.allow_errors("TLS route handshake error");
     strict.log_line("TLS route handshake error").await;
     drop(strict);
     let insecure = cx.server(&config("insecure: true", &route_to(&first))).await;
-    insecure.allow_errors("Error ");
+    insecure.allow_lost_peers();
     insecure.log_line("solicited routes will not be verified").await;
     eventually(PATIENCE, async || !crate::cases::peers::remotes(&insecure).await.is_empty()).await;
 }
@@ -80,7 +84,8 @@ async fn leaf_nodes_that_begin_with_tls(cx: Cx) {
         format!("leafnodes {{ listen: '127.0.0.1:-1', {tls} }}")
     };
     let hub = cx.server(&hub_with(&authority, "true")).await;
-    hub.allow_errors("TLS");
+    hub.allow_failed_writes();
+    hub.allow_errors("TLS leafnode handshake error");
     let port = leaf_port(&hub).await;
     let mut silent = Raw::tcp(([127, 0, 0, 1], port).into()).await;
     silent.expect_nothing(Duration::from_millis(500)).await;
@@ -90,7 +95,8 @@ async fn leaf_nodes_that_begin_with_tls(cx: Cx) {
         let url = format!("url: 'tls://localhost:{port}'");
         let leaf = format!("leafnodes {{ reconnect: '100ms', remotes: [{{ {url}, {tls} }}] }}");
         let leaf = cx.server(&leaf).await;
-        leaf.allow_errors("");
+        leaf.allow_lost_peers();
+        leaf.allow_errors("TLS leafnode handshake error");
         leaf
     };
     let connected = async |count: usize| {
@@ -116,16 +122,18 @@ async fn leaf_nodes_with_tls(cx: Cx) {
         tls(&authority, &["localhost"], "verify: true")
     );
     let hub = cx.server(&hub).await;
-    hub.allow_errors("TLS");
+    hub.allow_failed_writes();
+    hub.allow_errors("TLS leafnode handshake error");
     let port = leaf_port(&hub).await;
     let remote = |tls: &str| {
         format!("leafnodes {{ remotes: [{{ url: 'tls://localhost:{port}', {tls} }}] }}")
     };
     let stranger = cx.server(&remote("")).await;
-    stranger.allow_errors("");
+    stranger.allow_lost_peers();
+    stranger.allow_errors("TLS leafnode handshake error");
     stranger.log_line("TLS leafnode handshake error").await;
     let spoke = cx.server(&remote(&tls(&authority, &["leaf"], ""))).await;
-    spoke.allow_errors("Error ");
+    spoke.allow_lost_peers();
     eventually(PATIENCE, async || hub.json("/leafz").await["leafnodes"] == 1).await;
     let mut sub = hub.raw_connected().await;
     sub.send("SUB foo 1\r\n").await;

@@ -3,7 +3,7 @@
 use crate::Cx;
 use crate::cases::peers::{formed, route_to, settle};
 use crate::cases::server::accounts::enter;
-use crate::cases::superclusters::{caller, connected, gateway, member, port};
+use crate::cases::superclusters::{caller, connected, gateway, port};
 use crate::kit::{Raw, Server};
 use serde_json::json;
 use std::time::Duration;
@@ -19,6 +19,11 @@ crate::cases! {
     cluster an_announced_address_in_a_cluster => ["TestGatewayAdvertiseInCluster"],
     wire time_to_say_who_one_is => ["TestGatewayAuthTimeout"],
     wire no_ping_before_connect => ["TestGatewayFirstPingGoesAfterConnect"],
+}
+
+/// A server of cluster B, without the system account: nothing but the case asks for messages.
+async fn member(cx: &Cx, extra: &str) -> Server {
+    cx.server(&format!("no_sys_acc: true\n{}{extra}\n", gateway("B", &[], ""))).await
 }
 
 /// The next line about interest.
@@ -43,7 +48,7 @@ async fn no_interest(other: &mut Raw) {
 }
 
 async fn accounts_that_are_not_there(cx: Cx) {
-    let server = member(&cx, "B", &[], "").await;
+    let server = member(&cx, "").await;
     let message = "RMSG $foo foo 2\r\nok\r\n";
     let mut first = caller(&server, "A").await;
     settle(&mut first).await;
@@ -60,7 +65,7 @@ async fn accounts_that_are_not_there(cx: Cx) {
 
 async fn queue_groups_are_told(cx: Cx) {
     let accounts = "accounts { F { users: [{user: f, password: f}] } }";
-    let server = member(&cx, "B", &[], accounts).await;
+    let server = member(&cx, accounts).await;
     let mut other = caller(&server, "A").await;
     settle(&mut other).await;
     let mut client = enter(&server, "f").await;
@@ -70,6 +75,7 @@ async fn queue_groups_are_told(cx: Cx) {
     assert_eq!(interest(&mut other).await, "RS+ F foo.> bar 1");
     client.send("UNSUB 1\r\n").await;
     client.flush().await;
+    no_interest(&mut other).await;
     client.send("UNSUB 2\r\n").await;
     assert_eq!(interest(&mut other).await, "RS- F foo.* bar");
     client.send("UNSUB 3\r\n").await;
@@ -83,6 +89,13 @@ async fn queue_groups_are_told(cx: Cx) {
     assert_eq!(told, ["RS+ F foo bar 1", "RS+ F foo baz 1"]);
     other.send("RMSG F foo | baz 2\r\nok\r\n").await;
     assert_eq!(client.read_msg().await.brief(), "foo 5 ok");
+    // A group on a wildcard is told with its name, and takes a message for that name.
+    client.send("SUB new.* queue 7\r\n").await;
+    assert_eq!(interest(&mut other).await, "RS+ F new.* queue 1");
+    other.send("RMSG F new.subject | queue 2\r\nok\r\n").await;
+    assert_eq!(client.read_msg().await.brief(), "new.subject 7 ok");
+    client.send("UNSUB 7\r\n").await;
+    assert_eq!(interest(&mut other).await, "RS- F new.* queue");
     // A message for no group reaches none.
     other.send("RMSG F foo 2\r\nok\r\n").await;
     no_interest(&mut other).await;
@@ -90,7 +103,7 @@ async fn queue_groups_are_told(cx: Cx) {
 }
 
 async fn all_subscriptions_are_told(cx: Cx) {
-    let server = member(&cx, "B", &[], "").await;
+    let server = member(&cx, "").await;
     let mut client = server.raw_connected().await;
     client.send("SUB not.used 1\r\n").await;
     client.flush().await;
@@ -118,8 +131,9 @@ async fn all_subscriptions_are_told(cx: Cx) {
 }
 
 async fn nonsense_on_the_gateway_port(cx: Cx) {
-    let server = member(&cx, "B", &[], "").await;
-    server.allow_errors("");
+    let server = member(&cx, "").await;
+    // Each comes before a CONNECT.
+    server.allow_errors("authentication error");
     let port = port(&server).await;
     for text in [
         "SUB > 1\r\n",
@@ -140,7 +154,7 @@ async fn nonsense_on_the_gateway_port(cx: Cx) {
 }
 
 async fn interest_comes_the_other_way(cx: Cx) {
-    let server = member(&cx, "B", &[], "").await;
+    let server = member(&cx, "").await;
     for op in ["RS+", "RS-"] {
         let text = format!("Received {op} from gateway on inbound connection");
         server.allow_errors(&text);
@@ -205,7 +219,7 @@ async fn requests_to_all_servers(cx: Cx) {
 }
 
 async fn an_announced_address_in_a_cluster(cx: Cx) {
-    let first = member(&cx, "B", &[], "cluster { listen: '127.0.0.1:-1' }").await;
+    let first = member(&cx, "cluster { listen: '127.0.0.1:-1' }").await;
     let mut other = caller(&first, "A").await;
     settle(&mut other).await;
     let announcing = || {

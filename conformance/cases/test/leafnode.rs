@@ -245,7 +245,8 @@ async fn users_and_accounts(cx: Cx) {
     }
     let wrong = format!("leafnodes {{ remotes: [{{ url: '{}' }}] }}", url(&hub, "la:wrong@").await);
     let wrong = cx.server(&wrong).await;
-    wrong.allow_errors("");
+    wrong.allow_lost_peers();
+    wrong.allow_errors("Leafnode Error 'Authorization Violation'");
     wrong.log_line("Authorization Violation").await;
 }
 
@@ -258,7 +259,10 @@ async fn circles_are_noticed(cx: Cx) {
         )
     };
     let servers = [cx.server(&config(one, two)).await, cx.server(&config(two, one)).await];
-    servers.iter().for_each(|server| server.allow_errors(""));
+    for server in &servers {
+        server.allow_lost_peers();
+        server.allow_errors("Loop detected for leafnode account=");
+    }
     eventually(PATIENCE, async || {
         servers.iter().any(|server| server.log().contains("Loop detected for leafnode account="))
     })
@@ -313,11 +317,13 @@ async fn the_wrong_port(cx: Cx) {
     let hub = cx
         .server("cluster { name: C, listen: '127.0.0.1:-1' }\nleafnodes { listen: '127.0.0.1:-1' }")
         .await;
-    hub.allow_errors("");
+    hub.allow_failed_writes();
+    hub.allow_errors("attempted to connect to leaf node port");
     for port in [hub.port(), hub.port_of("cluster")] {
         let config = format!("leafnodes {{ remotes: [{{ url: 'nats://127.0.0.1:{port}' }}] }}");
         let spoke = cx.server(&config).await;
-        spoke.allow_errors("");
+        spoke.allow_lost_peers();
+        spoke.allow_errors("attempted to connect to wrong port");
         spoke.log_line("attempted to connect to wrong port").await;
     }
     let mut client = Raw::tcp(([127, 0, 0, 1], leaf_port(&hub).await).into()).await;

@@ -35,7 +35,7 @@ async fn absurd_sizes_are_refused(cx: Cx) {
     let server = cx.server("max_payload: 10000").await;
     server.allow_errors("Maximum Payload Violation");
     server.allow_errors("maximum payload exceeded");
-    server.allow_errors("processPub");
+    server.allow_errors("processPub Bad or Missing Size");
     // More than 32 bits hold.
     let mut c = server.raw_connected().await;
     c.send("PUB foo 199380988\r\n").await;

@@ -115,7 +115,7 @@ async fn accounts_publish_side_by_side(cx: Cx) {
             let server = cx
                 .server(&format!("{}accounts {{ {accounts} }}", CLUSTER.replace("listen", &more)))
                 .await;
-            server.allow_errors("Error ");
+            server.allow_lost_peers();
             servers.push(server);
         }
         meshed(&servers, &[routes; 2]).await;

@@ -61,7 +61,13 @@ fn tls(root: &Authority, cert: Option<&Cert>, more: &str) -> String {
 
 async fn start(cx: &Cx, config: &str) -> Server {
     let server = cx.server(config).await;
-    for expected in ["Error ", "handshake error", "OCSP status for", "tls: "] {
+    server.allow_lost_peers();
+    for expected in [
+        "OCSP status for",
+        "TLS route handshake error",
+        "TLS gateway handshake error",
+        "TLS leafnode handshake error",
+    ] {
         server.allow_errors(expected);
     }
     server
@@ -173,7 +179,7 @@ async fn clusters_of_two_authorities(cx: Cx) {
 
 async fn both_implementations_accept_each_others_staples(cx: Cx) {
     crate::exercises!("gap_areas", "14.4");
-    let other = Cx::new(cx.target().other().unwrap());
+    let other = Cx::new(cx.target().other_or_skip());
     let root = Authority::new(cx.dir(), "root").await;
     let ca = root.below("ca").await;
     let cert = issue(&ca, Word::Good);
@@ -195,7 +201,7 @@ async fn both_implementations_accept_each_others_staples(cx: Cx) {
 /// The listener is the other implementation, so that one of the two runs has upstream read the staple.
 async fn a_dialing_server_shows_its_latest_staple(cx: Cx) {
     crate::exercises!("gap_areas", "14.4");
-    let other = Cx::new(cx.target().other().unwrap());
+    let other = Cx::new(cx.target().other_or_skip());
     let ca = Authority::new(cx.dir(), "ca").await;
     ca.answer_so(|manner| manner.holds = Some(Duration::from_secs(4)));
     let [listening, dialing] = [(); 2].map(|()| issue(&ca, Word::Good));
@@ -212,7 +218,7 @@ async fn a_dialing_server_shows_its_latest_staple(cx: Cx) {
 
 async fn a_remote_cluster_has_a_staple_of_its_own(cx: Cx) {
     crate::exercises!("gap_areas", "14.4");
-    let other = Cx::new(cx.target().other().unwrap());
+    let other = Cx::new(cx.target().other_or_skip());
     let ca = Authority::new(cx.dir(), "ca").await;
     let [usual, revoked, good] = [Word::Good, Word::Revoked, Word::Good].map(|w| issue(&ca, w));
     let usual = tls(&ca, Some(&usual), "");
@@ -232,7 +238,7 @@ async fn a_remote_cluster_has_a_staple_of_its_own(cx: Cx) {
 
 async fn a_remote_cluster_borrows_the_listeners_certificate(cx: Cx) {
     crate::exercises!("config_keys", "ocsp|mode");
-    let other = Cx::new(cx.target().other().unwrap());
+    let other = Cx::new(cx.target().other_or_skip());
     let ca = Authority::new(cx.dir(), "ca").await;
     let usual = tls(&ca, Some(&issue(&ca, Word::Good)), "");
     let a = start(&other, &Link::Gateway.block("A", None, &usual).await).await;
@@ -449,7 +455,7 @@ async fn staples_outlive_a_reload(cx: Cx) {
         }
         assert_eq!(stapled(&server).await, Some(Word::Good));
         // An upstream server only connects to a peer that shows a staple.
-        let upstream = Cx::new(cx.target().other().unwrap());
+        let upstream = Cx::new(cx.target().other_or_skip());
         let joining = start(&upstream, &link.block("B", Some(&server), &tls).await).await;
         let id = server.varz().await["server_id"].to_string();
         eventually(PATIENCE, async || joining.json(path).await.to_string().contains(&id)).await;
@@ -507,7 +513,7 @@ async fn gateways_connect_between_reloads(cx: Cx) {
 
 async fn upstream_servers_that_do_not_staple(cx: Cx) {
     crate::exercises!("config_keys", "ocsp|mode");
-    let other = Cx::new(cx.target().other().unwrap());
+    let other = Cx::new(cx.target().other_or_skip());
     let ca = Authority::new(cx.dir(), "ca").await;
     let tls = tls(&ca, Some(&issue(&ca, Word::Good)), "");
     let mode = |cx: &Cx| match cx.on_upstream() {

@@ -11,7 +11,6 @@ crate::cases! {
 
 async fn pedantic(cx: &Cx) -> (Server, Raw) {
     let server = cx.server("trace: true").await;
-    server.allow_errors("Invalid");
     let mut c = server.raw().await;
     c.connect(json!({"verbose": false, "pedantic": true, "tls_required": false})).await;
     c.flush().await;

@@ -49,7 +49,9 @@ async fn servers_that_start_at_once(cx: Cx) {
         });
         let started = join_all(starting).await;
         servers.extend(started);
-        servers.iter().for_each(|server| server.allow_errors("Error "));
+        for server in &servers {
+            server.allow_lost_peers();
+        }
         meshed(&servers, &[9; 4]).await;
         for (at, server) in servers.iter().enumerate().filter(|_| !chained) {
             let routes = routes_of(server).await;

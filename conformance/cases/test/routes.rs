@@ -26,7 +26,8 @@ async fn a_route_begins_with_info(cx: Cx) {
     let config = "no_sys_acc: true
         cluster { name: C, listen: '127.0.0.1:-1', authorization { user: r, password: s3cret } }";
     let server = cx.server(config).await;
-    server.allow_errors("");
+    server.allow_lost_peers();
+    server.allow_errors("authentication error");
     let mut raw = other_server(&server, "other").await;
     let info = raw.last_info();
     assert_eq!(info["auth_required"], true);
@@ -76,7 +77,7 @@ async fn configured_servers_are_called(cx: Cx) {
                     routes: ['nats-route://u:s3cret@127.0.0.1:{port}'] }}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("");
+    server.allow_lost_peers();
     for _ in 0..2 {
         let (stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
         let mut line = String::new();
@@ -164,7 +165,7 @@ async fn clients_learn_of_other_servers(cx: Cx) {
             !advertises
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         let own = server.addr().to_string();
         let mut old = server.raw_connected().await;
         old.flush().await;

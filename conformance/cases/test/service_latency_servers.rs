@@ -218,7 +218,7 @@ async fn with_headers(user: &User, server: &Server) -> Raw {
 
 async fn with_the_other_implementation(cx: Cx) {
     crate::exercises!("events", "$SYS.LATENCY.M2.<server hash>");
-    let other = Cx::new(cx.target().other().unwrap());
+    let other = Cx::new(cx.target().other_or_skip());
     for cxs in [[&cx, &other, &other], [&other, &cx, &cx]] {
         let servers = sites::start(cxs, ACCOUNTS, &[]).await;
         let mut service = service(&servers[0], &servers.each_ref()).await;

@@ -209,7 +209,7 @@ async fn leaf_nodes_are_named_like_clients(cx: Cx) {
 
 async fn with_the_other_implementation(cx: Cx) {
     crate::exercises!("events", "$SYS.REQ.ACCOUNT.NSUBS");
-    let other = Cx::new(cx.target().other().unwrap());
+    let other = Cx::new(cx.target().other_or_skip());
     let servers = sites::start([&cx, &other, &other], FOO, &["foo"]).await;
     let _clients = subscribers(&servers).await;
     for server in &servers {

@@ -44,7 +44,6 @@ async fn server(cx: &Cx, authority: &Authority, top: &str, users: &str) -> Serve
         ))
         .await;
     server.allow_errors("authentication error");
-    server.allow_errors("Violation");
     server
 }
 
@@ -108,6 +107,8 @@ async fn an_address_is_a_user(cx: Cx) {
     let users =
         "{user: derek@nats.io, permissions: {publish: foo, subscribe: foo}}, {user: h.nats.io}";
     let server = server(&cx, &authority, "", users).await;
+    server.allow_errors(r#"Subscription Violation - Subject "public.foo""#);
+    server.allow_errors(r#"Publish Violation - Subject "public.foo""#);
     let subject = [(DnType::CommonName, "somebody")];
     // An address comes before a host name, in whatever order they are written.
     let names = [host("h.nats.io"), email("nobody@nats.io"), email("derek@nats.io")];
@@ -123,6 +124,8 @@ async fn a_subject_is_a_user(cx: Cx) {
     let users = "{user: \"CN=example.com,OU=NATS.io\"}
         {user: \"CN=example.com,OU=CNCF\", permissions: {publish: \">\", subscribe: \">\"}}";
     let server = server(&cx, &authority, "", users).await;
+    server.allow_errors(r#"Subscription Violation - Subject "foo""#);
+    server.allow_errors(r#"Publish Violation - Subject "foo""#);
     let of = |unit| {
         let common = (DnType::CommonName, "example.com");
         certificate(&authority, unit, &[(DnType::OrganizationalUnitName, unit), common], &[])
@@ -142,6 +145,14 @@ async fn host_names_are_users(cx: Cx) {
             publish: [\"public.>\", \"sandbox.>\"], subscribe: [\"public.>\", \"sandbox.>\"]
         }}";
     let server = server(&cx, &authority, "", users).await;
+    for line in [
+        r#"Subscription Violation - Subject "foo""#,
+        r#"Publish Violation - Subject "foo""#,
+        r#"Subscription Violation - Subject "sandbox.a""#,
+        r#"Publish Violation - Subject "sandbox.a""#,
+    ] {
+        server.allow_errors(line);
+    }
     let with = |file, names: &[SanType]| {
         certificate(&authority, file, &[(DnType::CommonName, "www.nats.io")], names)
     };
@@ -164,6 +175,7 @@ async fn a_uri_is_a_user(cx: Cx) {
     let users = "{user: \"spiffe://localhost/service/a\"}
         {user: \"spiffe://localhost/service/b\", permissions: {subscribe: {deny: \">\"}}}";
     let server = server(&cx, &authority, "", users).await;
+    server.allow_errors(r#"Subscription Violation - Subject "public.ping""#);
     let of = |file, name| {
         certificate(&authority, file, &[(DnType::OrganizationName, "SPIRE")], &[uri(name)])
     };
@@ -215,6 +227,7 @@ async fn whoever_it_says_it_is(cx: Cx) {
     crate::exercises!("config_keys", "tls|verify_and_map");
     let authority = authority(&cx);
     let server = server(&cx, &authority, "", "{user: \"CN=alice\", password: pw}").await;
+    server.allow_errors(r#"Publish Violation - Subject "secret""#);
     let alice = certificate(&authority, "alice", &[(DnType::CommonName, "alice")], &[]);
     // The user is the certificate's, also where something else is wrong.
     let claim = json!({"verbose": false, "user": "bob", "pass": "no"});

@@ -30,7 +30,14 @@ fn mapping(ca: &Authority, name: &str) -> String {
 
 async fn start(cx: &Cx, config: &str) -> Server {
     let server = cx.server(config).await;
-    for expected in ["Error ", "authentication error", "handshake error"] {
+    server.allow_lost_peers();
+    for expected in [
+        "authentication error",
+        "Route Error 'Authorization Violation'",
+        "Gateway Error 'Authorization Violation'",
+        "TLS route handshake error",
+        "TLS gateway handshake error",
+    ] {
         server.allow_errors(expected);
     }
     server
@@ -81,7 +88,13 @@ async fn an_address_counts_before_a_name(cx: Cx) {
         {user: 'CN=prod'}] }";
     let server =
         start(&cx, &(tls(&ca, "server", "verify_and_map: true, timeout: 5") + users)).await;
-    server.allow_errors("Violation");
+    for line in [
+        r#"Subscription Violation - Subject "sandbox.>""#,
+        r#"Subscription Violation - Subject "foo""#,
+        r#"Publish Violation - Subject "foo""#,
+    ] {
+        server.allow_errors(line);
+    }
     let enter = async |identity: Identity, subject: &str| {
         let mut c = server.raw_tls(&TlsClient::new().identity(&identity)).await;
         c.connect(json!({"verbose": false})).await;
@@ -125,7 +138,7 @@ async fn failed_handshakes_keep_no_memory(cx: Cx) {
 async fn a_late_handshake_is_no_slow_consumer(cx: Cx) {
     let tls = tls(&Authority::new(cx.dir(), "ca"), "server", "timeout: 0.001");
     let server = start(&cx, &format!("cluster {{ name: A, listen: '127.0.0.1:-1'\n{tls} }}")).await;
-    server.allow_errors("TLS");
+    server.allow_errors("TLS handshake timeout");
     Raw::tcp(([127, 0, 0, 1], server.port_of("cluster")).into()).await.read_to_close().await;
     server.log_line("Router connection closed: TLS Handshake Failure").await;
     assert!(!server.log().contains("Slow Consumer"));

@@ -36,7 +36,7 @@ async fn one_self_signed_certificate_for_everything(cx: Cx) {
     let leafs = format!("leafnodes {{ listen: '127.0.0.1:-1', {tls} }}\n");
     let first = cx.server(&(block("cluster", "A", "") + &leafs)).await;
     let routes = format!("routes: ['nats://127.0.0.1:{}']", first.port_of("cluster"));
-    let _second = cx.server(&block("cluster", "A", &routes)).await;
+    let second = cx.server(&block("cluster", "A", &routes)).await;
     let _leaf = node(&cx, &format!("{{ url: '{}', {tls} }}", url(&first, "").await), "").await;
     eventually(PATIENCE, async || first.varz().await["remotes"] == 1).await;
     joined(&first, 1).await;
@@ -45,6 +45,9 @@ async fn one_self_signed_certificate_for_everything(cx: Cx) {
     let port = east.varz().await["gateway"]["port"].clone();
     let remote = format!("gateways: [{{ name: E, url: 'nats://127.0.0.1:{port}' }}]");
     let west = cx.server(&block("gateway", "W", &remote)).await;
+    for server in [&first, &second, &east, &west] {
+        server.allow_lost_peers();
+    }
     for (server, other) in [(&east, "W"), (&west, "E")] {
         let is_linked =
             async || server.json("/gatewayz").await["outbound_gateways"][other].is_object();
@@ -60,7 +63,9 @@ async fn call(cx: &Cx, Identity { cert, key }: &Identity, ca: &Path, refusal: Op
     match refusal {
         None => joined(&hub, 1).await,
         Some(refusal) => {
-            [&hub, &node].into_iter().for_each(|server| server.allow_errors("handshake error"));
+            for server in [&hub, &node] {
+                server.allow_errors("TLS leafnode handshake error");
+            }
             node.log_line(refusal).await;
         }
     }

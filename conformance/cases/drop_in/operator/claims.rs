@@ -37,7 +37,7 @@ async fn answer(requester: &mut Raw, responder: &mut Raw) {
 async fn a_new_jwt_keeps_open_requests(cx: Cx) {
     crate::exercises!("config_keys", "top|operator");
     let realm = Realm::start(&cx, "").await;
-    realm.server.allow_errors("Violation");
+    realm.server.allow_errors(r#"Publish Violation - Subject "inbox""#);
     let claims = |age: i64, subjects: &[&str]| {
         let defaults = json!({"sub": {"allow": subjects}, "resp": {"max": 1, "ttl": 0}});
         json!({"iat": now() - age, "nats": {"default_permissions": defaults}})
@@ -62,7 +62,7 @@ async fn a_reload_keeps_open_requests(cx: Cx) {
         )
     };
     let server = cx.server(&config("svc")).await;
-    server.allow_errors("Violation");
+    server.allow_errors(r#"Publish Violation - Subject "inbox""#);
     let user = async |name: &str| {
         let mut c = server.raw().await;
         c.connect(json!({"verbose": false, "user": name, "pass": "p"})).await;
@@ -103,7 +103,8 @@ async fn an_invalid_mapping_leaves_the_others(cx: Cx) {
     let mappings = json!({"a": [{"subject": "b.>"}], "from": [{"subject": "to"}]});
     let account = operator.account(json!({"nats": {"mappings": mappings}}));
     let server = cx.server(&operator.memory(&[&account])).await;
-    server.allow_errors("mapping");
+    server.allow_errors("Error adding mappings of account");
+    server.allow_errors(r#"Error adding subject mapping "a""#);
     let mut c = account.user(json!({})).connect(&server).await;
     c.send("SUB * 1\r\nPUB from 0\r\n\r\n").await;
     assert_eq!(c.read_msg().await.subject, "to");
@@ -125,7 +126,14 @@ async fn permissions_that_match_nothing(cx: Cx) {
     let operator = Operator::new();
     let account = operator.account(json!({}));
     let server = cx.server(&operator.memory(&[&account])).await;
-    ["Violation", "invalid"].into_iter().for_each(|text| server.allow_errors(text));
+    for line in [
+        r#"Subscription Violation - Subject "a.x.b""#,
+        r#"Publish Violation - Subject "a.x.b""#,
+        r#"subject "a.>.b""#,
+        r#"invalid subject-queue "a.>.b""#,
+    ] {
+        server.allow_errors(line);
+    }
     let with = async |list: Value| {
         account.user(json!({"nats": {"pub": list, "sub": list}})).connect(&server).await
     };

@@ -33,6 +33,7 @@ async fn missing_credentials_are_logged_at_the_start(cx: Cx) {
     let remote =
         format!("{{ url: 'nats://127.0.0.1:{}', credentials: '{{dir}}/none' }}", free_port());
     let node = node(&cx, &remote, "").await;
+    node.allow_errors("Error reading LeafNode Remote Credentials file");
     let line = node.log_line("Error reading LeafNode Remote Credentials file").await;
     assert!(line.to_lowercase().contains("no such file or directory"), "{line}");
 }

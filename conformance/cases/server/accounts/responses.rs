@@ -43,9 +43,12 @@ async fn answers_end_with_their_requester(cx: Cx) {
     let kept = service.read_msg().await;
     let entry = &owed(&server).await[kept.reply.as_ref().unwrap()];
     assert_eq!((&entry["account"], &entry["subject"]), (&json!("B"), &json!("inbox.kept")));
-    for (inbox, count, closes) in
-        [("inbox.1", 5, false), ("inbox.*", 1000, false), ("inbox.*", 5, true)]
-    {
+    for (inbox, count, closes) in [
+        ("inbox.1", 15, false),
+        ("inbox.1", 1600, false),
+        ("inbox.*", 1600, false),
+        ("inbox.*", 5, true),
+    ] {
         let mut b = subscribed(enter(&server, "b").await, &[inbox]).await;
         b.send("PUB slow inbox.1 0\r\n\r\n".repeat(count)).await;
         service.read_msgs(count).await;
@@ -70,8 +73,8 @@ async fn each_export_has_its_threshold(cx: Cx) {
     b.send("PUB slow inbox 0\r\n\r\n".repeat(3)).await;
     let slow = service.read_msgs(3).await;
     assert_eq!(owed(&server).await.len(), 3);
-    b.send("PUB quick inbox 0\r\n\r\n".repeat(200)).await;
-    let quick = service.read_msgs(200).await;
+    b.send("PUB quick inbox 0\r\n\r\n".repeat(1600)).await;
+    let quick = service.read_msgs(1600).await;
     eventually(PATIENCE, async || owed(&server).await.len() == 3).await;
     answer(&mut service, &quick[0], "late").await;
     for (request, left) in slow.iter().zip([2, 1, 0]) {

@@ -4,7 +4,7 @@ use super::{Asker, answer, enter};
 use crate::Cx;
 use crate::cases::jwt::{Operator, Realm};
 use crate::cases::peers::{formed, knows, leaf_port, route_to};
-use crate::kit::{PATIENCE, Server, eventually};
+use crate::kit::{PATIENCE, Raw, Server, eventually};
 use serde_json::json;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ crate::cases! {
     wire interest_ends_with_the_importer => ["TestShadowSubsCleanupOnClientClose"],
     wire headers_that_ask_for_measurements => ["TestSamplingHeader"],
     wire how_long_a_service_takes => ["TestAccountRequestReplyTrackLatency"],
+    wire measurements_are_no_requests => ["TestAccountRequestReplyTrackLatency"],
 }
 
 const ACCOUNTS: &str = "accounts {
@@ -34,7 +35,8 @@ async fn answers_cross_routes(cx: Cx) {
     let first = cx.server(&config("a", "")).await;
     let second = cx.server(&config("b", &route_to(&first))).await;
     let servers = [first, second];
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    // The first one ends first.
+    servers[1].allow_errors("Error trying to connect to route");
     formed(&servers).await;
     let [first, second] = &servers;
     let mut service = enter(first, "b").await;
@@ -68,7 +70,6 @@ async fn one_answer_from_a_leaf_node(cx: Cx) {
         B { users: [{ user: b, password: b }], imports: [{ service: { account: A, subject: foo } }] } }
         leafnodes { listen: '127.0.0.1:-1' }";
     let hub = cx.server(hub).await;
-    hub.allow_errors("Error ");
     let mut asker = Asker::new(&hub, "b").await;
     // Before there is a leaf node, nobody answers.
     asker.send("foo", "").await;
@@ -76,7 +77,6 @@ async fn one_answer_from_a_leaf_node(cx: Cx) {
     let port = leaf_port(&hub).await;
     let config = format!("leafnodes {{ remotes: [{{ url: 'nats://a:a@127.0.0.1:{port}' }}] }}");
     let leaf = cx.server(&config).await;
-    leaf.allow_errors("Error ");
     let mut service = leaf.raw_connected().await;
     service.send("SUB foo 1\r\n").await;
     service.flush().await;
@@ -117,13 +117,11 @@ async fn queue_groups_while_servers_meet(cx: Cx) {
         )
     };
     let first = cx.server(&config("a", "")).await;
-    first.allow_errors("Error ");
     let mut c = first.raw_connected().await;
     for sid in 0..500 {
         c.send(format!("SUB foo.{sid} bar {sid}\r\n")).await;
     }
     let second = cx.server(&config("b", &route_to(&first))).await;
-    second.allow_errors("Error ");
     for sid in 500..1000 {
         c.send(format!("SUB foo.{sid} bar {sid}\r\n")).await;
     }
@@ -151,9 +149,15 @@ async fn the_system_account_among_others(cx: Cx) {
 }
 
 async fn streams_are_the_only_way(cx: Cx) {
-    for (export, import, subject) in
-        [("foo", "foo", "foo"), ("foo.*", "foo.bar", "foo.bar"), ("foo.>", "foo.>", "foo.bar.baz")]
-    {
+    for (export, import, subject) in [
+        ("foo", "foo", "foo"),
+        ("foo.*", "foo.bar", "foo.bar"),
+        ("foo.*", "foo.*", "foo.bar"),
+        ("foo.*.bar", "foo.*.bar", "foo.x.bar"),
+        ("foo.>", "foo.bar", "foo.bar"),
+        ("foo.>", "foo.bar.>", "foo.bar.baz"),
+        ("foo.>", "foo.>", "foo.bar.baz"),
+    ] {
         let server = cx
             .server(&format!(
                 "accounts {{
@@ -162,26 +166,34 @@ async fn streams_are_the_only_way(cx: Cx) {
                         imports: [{{ stream: {{ account: A, subject: '{import}' }} }}] }} }}"
             ))
             .await;
-        let mut from = enter(&server, "a").await;
-        let mut to = enter(&server, "b").await;
-        to.send("SUB > 1\r\n").await;
-        to.flush().await;
-        for subject in [subject, "fizz"] {
-            from.send(format!("PUB {subject} 1\r\na\r\n")).await;
-        }
-        from.flush().await;
-        for subject in [subject, "fizz"] {
-            to.send(format!("PUB {subject} 1\r\nb\r\n")).await;
-        }
-        let came: Vec<_> = to
-            .read_msgs(3)
-            .await
-            .iter()
-            .map(|msg| format!("{} {}", msg.subject, msg.payload))
-            .collect();
-        assert_eq!(came, [format!("{subject} a"), format!("{subject} b"), "fizz b".to_owned()]);
-        to.flush().await;
+        only_this_crosses(enter(&server, "a").await, enter(&server, "b").await, subject).await;
+        // The same in the claims of accounts.
+        let operator = Operator::new();
+        let exports = json!([{"subject": export, "type": "stream"}]);
+        let from = operator.account(json!({"nats": {"exports": exports}}));
+        let imports = json!([{"account": from.key(), "subject": import, "type": "stream"}]);
+        let to = operator.account(json!({"nats": {"imports": imports}}));
+        let server = cx.server(&operator.memory(&[&from, &to])).await;
+        let from = from.user(json!({})).connect(&server).await;
+        let to = to.user(json!({})).connect(&server).await;
+        only_this_crosses(from, to, subject).await;
     }
+}
+
+async fn only_this_crosses(mut from: Raw, mut to: Raw, subject: &str) {
+    to.send("SUB > 1\r\n").await;
+    to.flush().await;
+    for subject in [subject, "fizz"] {
+        from.send(format!("PUB {subject} 1\r\na\r\n")).await;
+    }
+    from.flush().await;
+    for subject in [subject, "fizz"] {
+        to.send(format!("PUB {subject} 1\r\nb\r\n")).await;
+    }
+    for expected in [format!("{subject} 1 a"), format!("{subject} 1 b"), "fizz 1 b".to_owned()] {
+        assert_eq!(to.read_msg().await.brief(), expected);
+    }
+    to.flush().await;
 }
 
 /// Seen by the publisher: with the last subscriber, there is nobody who might answer.
@@ -240,7 +252,12 @@ async fn headers_that_ask_for_measurements(cx: Cx) {
         ("X-B3-Sampled", "1", true),
         ("X-B3-Sampled", "0", false),
         ("X-B3-TraceId", "80f198ee56343ba864fe8b2a57d3eff7", true),
+        ("X-B3-TraceId", "80f198ee56343ba864fe8b2a57d3eff7\r\nX-B3-Sampled: 0", false),
+        ("X-B3-TraceId", "80f198ee56343ba864fe8b2a57d3eff7\r\nX-B3-Sampled: 1", true),
         ("B3", "0", false),
+        ("B3", "0-0-0-0", false),
+        ("B3", "0-0-1-0", true),
+        ("B3", &format!("{b3}-1"), true),
         ("B3", "0-0-0", false),
         ("B3", "0-0-1", true),
         ("B3", "0-0-d", true),
@@ -260,8 +277,9 @@ async fn headers_that_ask_for_measurements(cx: Cx) {
             let result = service.read_msg().await;
             assert_eq!(result.subject, "results", "{header}: {value}");
             let result: serde_json::Value = serde_json::from_str(&result.payload).unwrap();
-            let mut told = result["header"].as_object().unwrap().keys();
-            assert!(told.any(|name| name.eq_ignore_ascii_case(header)), "{result}");
+            let mut told = result["header"].as_object().unwrap().iter();
+            let (_, values) = told.find(|(name, _)| name.eq_ignore_ascii_case(header)).unwrap();
+            assert_eq!(values[0].as_str(), value.lines().next(), "{result}");
         }
         service.flush().await;
     }
@@ -273,8 +291,10 @@ async fn how_long_a_service_takes(cx: Cx) {
     service.send("SUB svc 1\r\nSUB results 2\r\n").await;
     service.flush().await;
     let mut asker = Asker::new(&server, "b").await;
+    let before = jiff::Timestamp::now();
     asker.send("svc", "help").await;
     let request = service.read_msg().await;
+    let after = jiff::Timestamp::now();
     // Nothing shall come meanwhile, and that takes its time.
     asker.raw.expect_nothing(Duration::from_millis(25)).await;
     answer(&mut service, &request, "22").await;
@@ -286,9 +306,24 @@ async fn how_long_a_service_takes(cx: Cx) {
     let rtt = result["responder"]["rtt"].as_u64().unwrap_or(0);
     assert!(own + rtt >= 20_000_000 && total >= own, "{result}");
     assert_eq!(result["status"], 200);
-    for wrong in ["sampling: 101, subject: results", "sampling: 50, subject: 'results.*'"] {
+    // The start is set back by the time that the request took to the server.
+    let start: jiff::Timestamp = result["start"].as_str().unwrap().parse().unwrap();
+    let way = Duration::from_nanos(result["requestor"]["rtt"].as_u64().unwrap_or(0));
+    assert!(before - way <= start && start <= after, "{before} {after} {result}");
+    for wrong in [
+        "sampling: 101, subject: results",
+        "sampling: -1, subject: results",
+        "sampling: 50, subject: 'results.*'",
+    ] {
         let latency = "sampling: SAMPLING, subject: results";
         let exit = cx.check_config(&MEASURED.replace(latency, wrong)).await;
         assert_eq!(exit.code, Some(1), "{wrong}");
     }
+}
+
+/// Results on the subject of the service would come to it as requests.
+async fn measurements_are_no_requests(cx: Cx) {
+    let config = MEASURED.replace("SAMPLING, subject: results", "100%, subject: svc");
+    let exit = cx.check_config(&config).await;
+    assert!(exit.stderr.contains("invalid publish subject"), "{}", exit.stderr);
 }

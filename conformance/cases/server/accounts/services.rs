@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::Cx;
-use crate::kit::{Raw, Server};
+use crate::cases::traffic::received;
+use crate::kit::{PATIENCE, Raw, Server, eventually};
+use std::cell::Cell;
 
 use super::{Asker, answer, enter};
 
@@ -19,7 +21,9 @@ crate::cases! {
     wire services_learn_who_asks => [],
     wire a_service_asks_back => [],
     wire reserved_replies_are_refused => [],
-    wire the_service_is_gone_after_a_reload => ["TestAccountRemoveServiceImport", "TestAccountReloadServiceImportPanic"],
+    wire the_service_is_gone_after_a_reload => ["TestAccountRemoveServiceImport"],
+    wire services_of_one_subject_go_one_by_one => ["TestAccountRemoveServiceImport"],
+    wire reloads_lose_no_request => ["TestAccountReloadServiceImportPanic"],
     wire an_account_imports_from_itself => ["TestAccountImportOwnExport"],
 }
 
@@ -44,6 +48,15 @@ fn request_info(headers: Option<&str>) -> Value {
     let line = headers
         .and_then(|block| block.lines().find_map(|line| line.strip_prefix("Nats-Request-Info: ")));
     serde_json::from_str(line.expect("a request has the header")).expect("it is JSON")
+}
+
+/// Waits until the services of account A owe no answer.
+async fn nothing_is_owed(server: &Server) {
+    eventually(PATIENCE, async || {
+        let accountz = server.json("/accountz?acc=A").await;
+        accountz["account_detail"]["responses"].as_object().is_none_or(|all| all.is_empty())
+    })
+    .await;
 }
 
 async fn a_request_and_its_answer(cx: Cx) {
@@ -80,15 +93,17 @@ async fn a_request_and_its_answer(cx: Cx) {
 
 async fn requests_with_wildcards(cx: Cx) {
     crate::exercises!("gap_areas", "9.4");
-    for (exported, imported, asked, seen) in [
-        ("ngs.update.*", "to: 'ngs.update'", "ngs.update", "ngs.update.$1"),
-        ("test.*", "to: 'foo.*'", "foo.22", "test.22"),
-        ("request.*.*", "to: 'my.$2.$1'", "my.a.b", "request.b.a"),
-        ("all.>", "", "all.of.it", "all.of.it"),
+    for (exported, who, imported, asked, seen) in [
+        ("ngs.update.*", "accounts: [B]", "to: 'ngs.update'", "ngs.update", "ngs.update.$1"),
+        ("test.*", "", "", "test.22", "test.22"),
+        ("ngs.update.*", "", "to: 'ngs.update'", "ngs.update", "ngs.update.$1"),
+        ("test.*", "", "to: 'foo.*'", "foo.22", "test.22"),
+        ("request.*.*", "", "to: 'my.$2.$1'", "my.a.b", "request.b.a"),
+        ("all.>", "", "", "all.of.it", "all.of.it"),
     ] {
         let subject = if exported == "ngs.update.*" { "ngs.update.$1" } else { exported };
         let config = accounts(
-            &format!("{{service: '{exported}'}}"),
+            &format!("{{service: '{exported}', {who}}}"),
             &format!("{{service: {{account: A, subject: '{subject}'}}, {imported}}}"),
         );
         let server = cx.server(&config).await;
@@ -101,6 +116,7 @@ async fn requests_with_wildcards(cx: Cx) {
         // The service hears its own answer, too.
         service.read_msg().await;
         assert_eq!(b.raw.read_msg().await.brief(), format!("{reply} inbox 23"));
+        nothing_is_owed(&server).await;
     }
 }
 
@@ -125,6 +141,22 @@ async fn one_answer_or_many(cx: Cx) {
             assert_eq!(b.raw.read_msg().await.brief(), format!("{reply} inbox {part}"));
         }
         b.raw.flush().await;
+        // An answer that has not ended is owed no more when its requester goes,
+        b.send("test", "").await;
+        let request = service.read_msg().await;
+        let count = if kind == "singleton" { 1 } else { 10 };
+        for _ in 0..count {
+            answer(&mut service, &request, "part").await;
+        }
+        b.raw.read_msgs(count).await;
+        drop(b);
+        nothing_is_owed(&server).await;
+        // or when nobody ever listened for it.
+        let mut deaf = enter(&server, "b").await;
+        deaf.send("PUB test nobody 0\r\n\r\n").await;
+        let request = service.read_msg().await;
+        answer(&mut service, &request, "part").await;
+        nothing_is_owed(&server).await;
     }
 }
 
@@ -287,6 +319,75 @@ async fn the_service_is_gone_after_a_reload(cx: Cx) {
     }
 }
 
+async fn services_of_one_subject_go_one_by_one(cx: Cx) {
+    const USERS: [&str; 3] = ["x", "y", "z"];
+    let config = |imported: &[&str]| {
+        let exporter = "ME { users: [{user: ME, password: ME}], exports: [{service: far}] }";
+        let exporters = USERS.map(|user| exporter.replace("ME", user));
+        let imports = imported
+            .iter()
+            .map(|user| format!("{{service: {{account: {user}, subject: far}}, to: near}}"));
+        format!(
+            "accounts {{ {}\nB {{ users: [{{user: b, password: b}}], imports: [{}] }} }}",
+            exporters.join("\n"),
+            imports.collect::<Vec<_>>().join(", ")
+        )
+    };
+    let server = cx.server(&config(&USERS)).await;
+    let mut services = Vec::new();
+    for user in USERS {
+        services.push(serving(&server, user, "far").await);
+    }
+    let mut b = enter(&server, "b").await;
+    let steps: [&[&str]; 4] = [&USERS, &["x", "z"], &["x"], &[]];
+    for imported in steps {
+        server.reload(&config(imported)).await;
+        b.send("PUB near 0\r\n\r\n").await;
+        b.flush().await;
+        for (user, service) in USERS.iter().zip(&mut services) {
+            if imported.contains(user) {
+                assert_eq!(service.read_msg().await.subject, "far");
+            }
+            service.flush().await;
+        }
+    }
+}
+
+/// The oracle refuses a request now and then while it reloads, but its requester hears of that.
+async fn reloads_lose_no_request(cx: Cx) {
+    const BURST: usize = 50;
+    let config = accounts("{service: test}", "{service: {account: A, subject: test}}");
+    let server = cx.server(&config).await;
+    let mut service = serving(&server, "a", "test").await;
+    let mut b = serving(&server, "b", "reply").await;
+    let done = Cell::new(false);
+    let reloading = async {
+        for _ in 0..200 {
+            server.reload(&config).await;
+        }
+        done.set(true);
+    };
+    let asking = async {
+        let (mut sent, mut back) = (0, Vec::new());
+        let mut turn = async |count: usize| {
+            b.send("PUB test reply 0\r\n\r\n".repeat(count)).await;
+            back.extend(received(&mut b).await);
+            for request in received(&mut service).await {
+                answer(&mut service, &request, "ok").await;
+            }
+            back.len()
+        };
+        while !done.get() {
+            sent += BURST;
+            turn(BURST).await;
+        }
+        eventually(PATIENCE, async || turn(0).await >= sent).await;
+        let answered = back.iter().filter(|msg| msg.payload == "ok").count();
+        assert!(back.len() == sent && answered >= sent - sent / 10, "{answered} of {sent}");
+    };
+    tokio::join!(reloading, asking);
+}
+
 async fn an_account_imports_from_itself(cx: Cx) {
     let server = cx
         .server(
@@ -301,4 +402,20 @@ async fn an_account_imports_from_itself(cx: Cx) {
     assert_eq!(request.brief(), "echo 1 me");
     answer(&mut service, &request, "you").await;
     assert_eq!(a.raw.read_msg().await.brief(), format!("{reply} inbox you"));
+    // Under the same subject, and measured: the request comes as sent, and as imported.
+    let server = cx
+        .server(
+            "accounts { A { users: [{user: a, password: a}]
+                    exports: [{service: echo, accounts: [A], latency: {subject: results}}]
+                    imports: [{service: {account: A, subject: echo}}] } }",
+        )
+        .await;
+    let mut service = serving(&server, "a", "echo").await;
+    let mut a = Asker::new(&server, "a").await;
+    let reply = a.send("echo", "me").await;
+    for request in service.read_msgs(2).await {
+        answer(&mut service, &request, "you").await;
+        assert_eq!(a.raw.read_msg().await.brief(), format!("{reply} inbox you"));
+    }
+    service.flush().await;
 }

@@ -3,17 +3,19 @@
 use crate::Cx;
 use crate::kit::{Raw, Server};
 
-use super::{Asker, enter};
+use super::{Asker, answer, enter};
 
 crate::cases! {
     "server/accounts_test.go",
-    wire accounts_do_not_hear_each_other => ["TestAccountIsolation", "TestMultiAccountsIsolation"],
+    wire accounts_do_not_hear_each_other => ["TestAccountIsolation"],
+    wire each_importer_gets_its_own_stream => ["TestMultiAccountsIsolation"],
+    wire members_of_groups_get_imports => ["TestSimpleMapping", "TestNoPrefixWildcardMapping", "TestPrefixWildcardMapping"],
     wire a_stream_under_another_subject => ["TestSimpleMapping", "TestNoPrefixWildcardMapping"],
     wire a_stream_under_a_prefix => ["TestPrefixWildcardMapping", "TestPrefixWildcardMappingWithLiteralSub", "TestStreamImportLengthBug"],
     wire several_streams_and_one_wildcard => ["TestMultipleImportsAndSingleWCSub"],
     wire the_same_stream_from_two_accounts => ["TestMultipleStreamImportsWithSameSubject", "TestMultipleStreamImportsWithSameSubjectDifferentPrefix"],
     wire subscriptions_that_overlap_an_import => ["TestImportSubscriptionPartialOverlapWithPrefix", "TestImportSubscriptionPartialOverlapWithTransform"],
-    wire imported_streams_change_wildcards => ["TestAccountImportsWithWildcardSupportStreamAndService"],
+    wire imported_streams_change_wildcards => ["TestAccountImportsWithWildcardSupportStreamAndService", "TestAccountImportsWithWildcardSupport"],
     wire a_queue_group_in_two_accounts => [],
     better imported_messages_end_subscriptions => "import-auto-unsubscribe",
     wire imports_are_not_passed_on => ["TestAccountServiceAndStreamExportDoubleDelivery"],
@@ -43,6 +45,48 @@ async fn accounts_do_not_hear_each_other(cx: Cx) {
     for (client, own) in [(&mut a, "a"), (&mut b, "b")] {
         assert_eq!(client.read_msg().await.brief(), format!("foo 1 {own}"));
         client.flush().await;
+    }
+}
+
+async fn each_importer_gets_its_own_stream(cx: Cx) {
+    let server = cx
+        .server(
+            "accounts {
+           A { users: [{user: a, password: a}]
+               exports: [{stream: 'for.b.all.>'}, {stream: 'for.c.all.>'}] }
+           B { users: [{user: b, password: b}]
+               imports: [{stream: {account: A, subject: 'for.b.all.>'}}] }
+           C { users: [{user: c, password: c}]
+               imports: [{stream: {account: A, subject: 'for.c.all.>'}}] } }",
+        )
+        .await;
+    let mut a = enter(&server, "a").await;
+    for pattern in ["for.>", "for.*.all.new"] {
+        let (mut b, mut c) =
+            (subscribed(&server, "b", pattern).await, subscribed(&server, "c", pattern).await);
+        a.send("PUB for.b.all.new 1\r\n1\r\n").await;
+        a.flush().await;
+        assert_eq!(b.read_msg().await.brief(), "for.b.all.new 1 1");
+        c.flush().await;
+    }
+}
+
+async fn members_of_groups_get_imports(cx: Cx) {
+    // A prefix may end with its dot.
+    for (prefix, seen) in [("", "foo"), ("prefix: p", "p.foo"), ("prefix: 'p.q.'", "p.q.foo")] {
+        let import = format!("{{stream: {{account: A, subject: '*'}}, {prefix}}}");
+        let server = cx.server(&accounts("{stream: '>', accounts: [B]}", &import)).await;
+        let (mut a, mut b) = (Asker::new(&server, "a").await, enter(&server, "b").await);
+        b.send(format!("SUB {seen} 1\r\nSUB {seen} group 2\r\n")).await;
+        b.flush().await;
+        a.send("foo", "x").await;
+        let mut got: Vec<_> = b.read_msgs(2).await.iter().map(|msg| msg.brief()).collect();
+        got.sort();
+        assert_eq!(got, [format!("{seen} 1 x"), format!("{seen} 2 x")]);
+        // Nothing of either stays in the exporting account.
+        b.send("UNSUB 1\r\nUNSUB 2\r\n").await;
+        b.flush().await;
+        assert!(a.ask("foo", "x").await.headers.unwrap().starts_with("NATS/1.0 503"));
     }
 }
 
@@ -135,44 +179,72 @@ async fn the_same_stream_from_two_accounts(cx: Cx) {
 
 async fn subscriptions_that_overlap_an_import(cx: Cx) {
     crate::exercises!("gap_areas", "9.10");
-    for (import, seen) in
-        [("prefix: myprefix", "myprefix.test"), ("to: 'myprefix.$1.test'", "myprefix.test.test")]
-    {
-        let exported = if import.starts_with("to") { "*.test" } else { "test" };
+    for (exported, import, published, seen) in [
+        ("test", "prefix: my", "test", "my.test"),
+        (">", "prefix: my", "test", "my.test"),
+        ("*.test", "to: 'my.$1.test'", "1.test", "my.1.test"),
+        ("*.*.>", "to: 'my.$2.$1.>'", "1.2.test", "my.2.1.test"),
+    ] {
         let config = accounts(
             &format!("{{stream: '{exported}'}}"),
             &format!("{{stream: {{account: A, subject: '{exported}'}}, {import}}}"),
         );
         let server = cx.server(&config).await;
-        let tail = seen.strip_prefix("myprefix.").unwrap();
-        let mut patterns =
-            vec![seen.to_owned(), format!("*.{tail}"), "myprefix.>".to_owned(), ">".to_owned()];
-        patterns.push(seen.split('.').map(|_| "*").collect::<Vec<_>>().join("."));
+        let (mut a, mut b) = (enter(&server, "a").await, enter(&server, "b").await);
+        // Every pattern that matches: each token as it is or as `*`, and `>` from any token on.
+        let (mut patterns, mut begun) = (Vec::new(), vec![String::new()]);
+        for token in seen.split('.') {
+            patterns.extend(begun.iter().map(|head| format!("{head}>")));
+            begun = begun
+                .iter()
+                .flat_map(|head| [format!("{head}{token}."), format!("{head}*.")])
+                .collect();
+        }
+        patterns.extend(begun.iter().map(|whole| whole.trim_end_matches('.').to_owned()));
         for pattern in patterns {
-            let mut b = subscribed(&server, "b", &pattern).await;
-            let mut a = enter(&server, "a").await;
-            let subject = exported.replace('*', "test");
-            a.send(format!("PUB {subject} 1\r\n1\r\n")).await;
-            assert_eq!(b.read_msg().await.brief(), format!("{seen} 1 1"), "{pattern}");
+            b.send(format!("SUB {pattern} 1\r\n")).await;
             b.flush().await;
+            a.send(format!("PUB {published} 1\r\n1\r\n")).await;
+            a.flush().await;
+            let got = crate::cases::traffic::received(&mut b).await;
+            let got: Vec<_> = got.iter().map(|msg| msg.subject.as_str()).collect();
+            assert_eq!(got, [seen], "{pattern}");
+            b.send("UNSUB 1\r\n").await;
         }
     }
 }
 
 async fn imported_streams_change_wildcards(cx: Cx) {
-    let config = accounts(
-        "{stream: 'orders.*.*'}, {service: 'request.*'}",
-        "{stream: {account: A, subject: 'orders.*.*'}, to: 'received.$2.$1'}, {service: {account: A, subject: 'request.*'}, to: 'my.request.*'}",
-    );
-    let server = cx.server(&config).await;
-    let mut b = subscribed(&server, "b", "received.>").await;
-    let mut a = enter(&server, "a").await;
-    a.send("PUB orders.new.7 1\r\n1\r\n").await;
-    assert_eq!(b.read_msg().await.brief(), "received.7.new 1 1");
-    let mut service = subscribed(&server, "a", "request.*").await;
-    let mut asker = Asker::new(&server, "b").await;
-    asker.send("my.request.22", "hi").await;
-    assert_eq!(service.read_msg().await.brief(), "request.22 1 hi");
+    // The exported subject and the importer's own, each with an example. A `$` of the exporter's is
+    // no reference to a wildcard.
+    for (exported, far, to, near) in [
+        ("*", "22", "*", "22"),
+        (">", "22", ">", "22"),
+        ("*.*", "a.b", "$2.$1", "b.a"),
+        ("*.*.>", "a.b.c", "$2.$1.>", "b.a.c"),
+        ("*.$in.*.>", "a.$in.b.c", "$2.$1.>", "b.a.c"),
+    ] {
+        let config = accounts(
+            &format!("{{stream: '$news.{exported}'}}, {{service: '$ask.{exported}'}}"),
+            &format!(
+                "{{stream: {{account: A, subject: '$news.{exported}'}}, to: 'my.news.{to}'}}
+                 {{service: {{account: A, subject: '$ask.{exported}'}}, to: 'my.ask.{to}'}}"
+            ),
+        );
+        let server = cx.server(&config).await;
+        // Narrower than the import, where that has a `>`.
+        let narrow = near.split('.').map(|_| "*").collect::<Vec<_>>().join(".");
+        let mut b = subscribed(&server, "b", &format!("my.news.{narrow}")).await;
+        let mut service = subscribed(&server, "a", "$ask.> group").await;
+        service.send(format!("PUB $news.{far} 1\r\n1\r\n")).await;
+        assert_eq!(b.read_msg().await.subject, format!("my.news.{near}"));
+        let mut asker = Asker::new(&server, "b").await;
+        asker.send(&format!("my.ask.{near}"), "hi").await;
+        let request = service.read_msg().await;
+        assert_eq!(request.subject, format!("$ask.{far}"));
+        answer(&mut service, &request, "yes").await;
+        assert_eq!(asker.raw.read_msg().await.payload, "yes");
+    }
 }
 
 /// Members of one queue group share the messages also if they are in several accounts.
@@ -248,4 +320,15 @@ async fn imports_are_not_passed_on(cx: Cx) {
     b.flush().await;
     a.send("PUB foo.test 2\r\nho\r\n").await;
     assert_eq!(b.read_msg().await.brief(), "heard 1 ho");
+    // Nor does a message come back as a request, where both imports have one subject.
+    let config = accounts(
+        "{stream: 'w.>'}, {service: 'w.>'}",
+        "{stream: {account: A, subject: 'w.>'}, prefix: a}
+         {service: {account: A, subject: 'w.>'}, to: 'a.w.>'}",
+    );
+    let server = cx.server(&config).await;
+    let mut a = subscribed(&server, "a", ">").await;
+    a.send("PUB w.x.y 1\r\n1\r\n").await;
+    assert_eq!(a.read_msg().await.brief(), "w.x.y 1 1");
+    a.flush().await;
 }

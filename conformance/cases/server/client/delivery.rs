@@ -47,7 +47,8 @@ async fn a_message_comes_back(cx: Cx) {
 /// each other, and of one message the plain subscriptions come before those of a group.
 async fn answers_keep_the_order_of_operations(cx: Cx) {
     let (server, mut c) = connected(&cx).await;
-    server.allow_errors("Violation");
+    server.allow_errors(r#"Subscription Violation - Subject "x""#);
+    server.allow_errors(r#"Publish Violation - Subject "_GR_.x""#);
     c.send(
         "SUB foo 1\r\nPUB foo 1\r\na\r\nSUB x _sys_ 2\r\nPUB foo 1\r\nb\r\nPING\r\nPUB foo 1\r\nc\r\n\
          PUB _GR_.x 1\r\nd\r\nPUB foo 1\r\ne\r\nPING\r\nSUB foo q 3\r\nPUB foo 1\r\nf\r\nPING\r\n\
@@ -110,7 +111,6 @@ async fn an_exhausted_member_is_passed_over(cx: Cx) {
 }
 
 async fn many_deliveries_of_one_read(cx: Cx) {
-    crate::exercises!("gap_areas", "5.1", "5.6");
     const SUBSCRIPTIONS: usize = 100;
     const MESSAGES: usize = 6000;
     crate::exercises!("protocol", "operation|PUB|in (to server)");
@@ -137,7 +137,6 @@ async fn many_deliveries_of_one_read(cx: Cx) {
 }
 
 async fn long_messages_in_pieces(cx: Cx) {
-    crate::exercises!("gap_areas", "5.10");
     crate::exercises!("protocol", "operation|PUB|in (to server)");
     let (server, mut c) = connected(&cx).await;
     let mut subscriber = server.raw_connected().await;

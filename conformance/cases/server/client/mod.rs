@@ -1,6 +1,7 @@
 //! The cases of `server/client_test.go`, by topic. What it says of the header block alone is in
 //! `headers.rs` next door.
 
+mod buffers;
 mod closing;
 mod delivery;
 mod exactness;
@@ -22,6 +23,7 @@ mod unsubscribe;
 mod user_info;
 
 crate::collect! {
+    buffers,
     closing,
     delivery,
     exactness,

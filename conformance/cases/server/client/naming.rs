@@ -129,6 +129,7 @@ async fn the_user_in_errors(cx: Cx) {
 }
 
 async fn an_ipv6_address_in_brackets(cx: Cx) {
+    crate::kit::needs_ipv6();
     let server = cx.server("listen: '[::1]:-1', debug: true").await;
     let mut c = Raw::tcp(([0, 0, 0, 0, 0, 0, 0, 1], server.port()).into()).await;
     assert_eq!(c.info().await["client_ip"], "::1");

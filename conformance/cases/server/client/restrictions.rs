@@ -24,7 +24,8 @@ async fn the_lowest_limit_holds(cx: Cx) {
     let config = operator.memory(&accounts.each_ref().map(|(_, account)| account));
     for (of_server, more) in [(-1, ""), (3, "max_payload: 3, max_subs: 3")] {
         let server = cx.server(&format!("{config}{more}")).await;
-        server.allow_errors("maximum ");
+        server.allow_errors("maximum subscriptions exceeded");
+        server.allow_errors("maximum payload exceeded");
         for (of_account, account) in &accounts {
             for of_user in [-1, 1, 3, 5] {
                 let lowest = [of_server, *of_account, of_user].into_iter().filter(|n| *n > 0).min();

@@ -43,7 +43,7 @@ async fn servers(cx: &Cx, more: [&str; 2]) -> [Server; 2] {
     let second = cx.server(&config("B_SRV", Some(&first), more[1])).await;
     let servers = [first, second];
     for server in &servers {
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server.allow_errors("maximum account active connections exceeded");
     }
     formed(&servers).await;
@@ -153,7 +153,7 @@ async fn a_server_that_comes_later(cx: Cx) {
     let second = cx.server(&config("second", Some(&first), &more)).await;
     let servers = [first, second];
     for server in &servers {
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server.allow_errors("maximum account active connections exceeded");
     }
     formed(&servers).await;
@@ -187,7 +187,7 @@ async fn the_newest_connections_go_first(cx: Cx) {
     let accounts =
         "accounts { A { users: [{ user: a, password: a }], limits { max_connections: 5 } } }";
     let server = cx.server(&config("own", None, accounts)).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server.allow_errors("maximum account active connections exceeded");
     let mut route = other_server(&server, "other").await;
     introduce(&mut route, "other", json!({})).await;
@@ -335,7 +335,7 @@ async fn each_event_comes_once(cx: Cx) {
 
 async fn leaf_nodes_are_counted(cx: Cx) {
     let hub = cx.server(&format!("{ACCOUNTS}\nleafnodes {{ listen: '127.0.0.1:-1' }}")).await;
-    hub.allow_errors("Error ");
+    hub.allow_lost_peers();
     let mut sys = Asker::system(&hub).await;
     sys.listen(&["$SYS.ACCOUNT.A.DISCONNECT"]).await;
     let config = format!(
@@ -343,7 +343,7 @@ async fn leaf_nodes_are_counted(cx: Cx) {
         leaf_port(&hub).await
     );
     let mut spoke = cx.server(&config).await;
-    spoke.allow_errors("Error ");
+    spoke.allow_lost_peers();
     let mut near = Asker::user(&hub, "a", "a").await;
     near.listen(&["foo"]).await;
     eventually(PATIENCE, async || {

@@ -1,10 +1,11 @@
 //! What clusters know of each other's subscribers.
 
+use super::members::{member, pair, routed};
 use crate::Cx;
-use crate::cases::peers::route_to;
 use crate::cases::server::accounts::enter;
-use crate::cases::superclusters::{caller, connected, interest, knows, member, pair, port, sent};
+use crate::cases::superclusters::{caller, connected, interest, knows, port, sent};
 use crate::kit::{PATIENCE, eventually, never};
+use futures_util::future::join_all;
 use std::time::Duration;
 
 crate::cases! {
@@ -28,6 +29,13 @@ async fn subscriptions_stay_in_their_cluster(cx: Cx) {
     assert_eq!(b.varz().await["subscriptions"], 1);
     assert_eq!(a.varz().await["subscriptions"], 0);
     assert_eq!(a.subsz("subs=1").await["total"], 0);
+    // Nor does a server take those that are there when it connects.
+    drop(a);
+    connected(&b, 0, 0).await;
+    let a = member(&cx, "A", &[("B", port(&b).await)], "").await;
+    knows(&a, "B", "$G", "foo", true).await;
+    assert_eq!(b.varz().await["subscriptions"], 1);
+    assert_eq!(a.varz().await["subscriptions"], 0);
 }
 
 async fn only_what_is_wanted_is_sent(cx: Cx) {
@@ -58,6 +66,11 @@ async fn only_what_is_wanted_is_sent(cx: Cx) {
     knows(&a, "B", "F", "foo", true).await;
     assert_eq!(publish().await, 1);
     client.expect("MSG foo 2 2\r\nok\r\n").await;
+    drop(client);
+    knows(&a, "B", "F", "foo", false).await;
+    publisher.send("PUB foo 2\r\nok\r\n".repeat(5000)).await;
+    publisher.flush().await;
+    assert_eq!(sent(&a, "B").await, 1);
 }
 
 async fn queue_groups_are_told_once(cx: Cx) {
@@ -86,10 +99,8 @@ async fn queue_groups_are_told_once(cx: Cx) {
 }
 
 async fn queue_groups_of_other_servers(cx: Cx) {
-    let cluster = "cluster { listen: '127.0.0.1:-1' }";
-    let b1 = member(&cx, "B", &[], cluster).await;
-    let routes = format!("cluster {{ listen: '127.0.0.1:-1', routes: [{}] }}", route_to(&b1));
-    let b2 = member(&cx, "B", &[], &routes).await;
+    let b1 = member(&cx, "B", &[], &routed(None)).await;
+    let b2 = member(&cx, "B", &[], &routed(Some(&b1))).await;
     let mut client = b2.raw_connected().await;
     client.send("SUB foo bar 1\r\nSUB foo bar 2\r\n").await;
     client.flush().await;
@@ -111,11 +122,25 @@ async fn queue_groups_of_other_servers(cx: Cx) {
     publisher.flush().await;
     assert_eq!(sent(&a, "B").await, 2);
     // The other server of the cluster takes over, and tells the same.
-    client.send("SUB foo bar 3\r\n").await;
-    client.flush().await;
+    client.send("SUB foo bar 3\r\nSUB foo baz 4\r\nSUB foo baz 5\r\n").await;
+    eventually(PATIENCE, async || groups().await == 2).await;
     drop(b1);
-    connected(&a, 1, 1).await;
+    let id = b2.varz().await["server_id"].take();
+    eventually(PATIENCE, async || {
+        a.json("/gatewayz").await["outbound_gateways"]["B"]["connection"]["name"] == id
+            && groups().await == 2
+    })
+    .await;
+    let _b3 = member(&cx, "B", &[], &routed(Some(&b2))).await;
+    connected(&a, 1, 2).await;
+    // A group goes with its last member. The subscription marks how far A has read.
+    client.send("UNSUB 5\r\nSUB mark 6\r\n").await;
+    knows(&a, "B", "$G", "mark", true).await;
+    assert_eq!(groups().await, 2);
+    client.send("UNSUB 4\r\n").await;
     eventually(PATIENCE, async || groups().await == 1).await;
+    drop(client);
+    eventually(PATIENCE, async || groups().await == 0).await;
 }
 
 async fn accounts_are_told_once(cx: Cx) {
@@ -145,24 +170,33 @@ async fn accounts_are_told_once(cx: Cx) {
 
 async fn subscribers_that_come_and_go(cx: Cx) {
     let [a, mut b] = pair(&cx, "").await;
-    let mut publisher = a.raw_connected().await;
+    let mut publishers = join_all((0..5).map(|_| a.raw_connected())).await;
     let mut client = b.raw_connected().await;
     for sid in 0..20 {
         client.send(format!("SUB foo bar {sid}\r\n")).await;
         let mut got = false;
         while !got {
-            publisher.send("PUB foo 2\r\nok\r\n".repeat(10)).await;
-            publisher.flush().await;
+            for publisher in &mut publishers {
+                publisher.send("PUB foo 2\r\nok\r\n".repeat(10)).await;
+            }
+            for publisher in &mut publishers {
+                publisher.flush().await;
+            }
             let came = tokio::time::timeout(Duration::from_millis(20), client.first_bytes(1)).await;
             got = came.is_ok();
         }
         client.send(format!("UNSUB {sid}\r\nPING\r\n")).await;
         while client.read_line().await != "PONG" {}
     }
-    for sid in 100..200 {
-        client.send(format!("SUB foo bar {sid}\r\nUNSUB {sid}\r\n")).await;
-    }
-    b.stop().await;
+    // The server ends while they still come and go.
+    let turns = "SUB foo bar 100\r\nUNSUB 100\r\n".repeat(100);
+    client.send(&turns).await;
+    let churn = async {
+        while client.try_send(&turns).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::join!(churn, b.stop());
     connected(&a, 0, 0).await;
     never(Duration::from_millis(100), async || !interest(&a, "B", "$G").await.is_null()).await;
 }
@@ -183,7 +217,7 @@ async fn subjects_that_nobody_can_want(cx: Cx) {
 }
 
 async fn many_clusters(cx: Cx) {
-    const OTHERS: usize = 8;
+    const OTHERS: usize = 10;
     let first = member(&cx, "A", &[], "").await;
     let mut servers = Vec::new();
     for at in 0..OTHERS {

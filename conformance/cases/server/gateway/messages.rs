@@ -1,8 +1,10 @@
 //! Messages cross gateways once, and the near cluster's queue groups get theirs first.
 
+use super::members::{member, pair};
 use crate::Cx;
 use crate::cases::peers::{formed, route_to};
-use crate::cases::superclusters::{called, connected, interest, knows, member, pair, port, sent};
+use crate::cases::superclusters::{called, connected, interest, knows, port, sent};
+use crate::cases::traffic::barrier;
 use crate::kit::{Msg, PATIENCE, Raw, Server, eventually};
 use serde_json::json;
 use std::time::Duration;
@@ -116,17 +118,23 @@ async fn the_near_cluster_gets_everything(cx: Cx) {
         knows(&a, cluster, "$G", "end", true).await;
     }
     on_a.send("PUB end 0\r\n\r\n").await;
-    let mut count = 0;
+    let (mut count, mut only_on_c) = (0, 0);
     for client in [&mut on_b, &mut on_c] {
         loop {
             match client.read_msg().await.sid.as_str() {
                 "7" => break,
                 "0" => count += 1,
-                _ => {}
+                _ => only_on_c += 1,
             }
         }
     }
-    assert_eq!(count, TOTAL);
+    assert_eq!((count, only_on_c), (TOTAL, TOTAL));
+    // The last member gets everything.
+    on_b.send("UNSUB 0\r\n").await;
+    knows(&a, "B", "$G", "foo", false).await;
+    publish(&mut on_a).await;
+    let msgs = on_c.read_msgs(2 * TOTAL).await;
+    assert_eq!(msgs.iter().filter(|msg| msg.sid == "0").count(), TOTAL);
 }
 
 async fn the_nearest_cluster_comes_first(cx: Cx) {
@@ -207,9 +215,30 @@ async fn subscribers_on_any_server(cx: Cx) {
             }
             assert_eq!(counts[0] + counts[1], TOTAL);
             assert!(counts.iter().all(|count| *count > TOTAL / 5), "{counts:?}");
+            // A member in the publisher's own cluster gets everything.
+            publisher.send("SUB bar q 1\r\n").await;
+            publisher.send("PUB bar 2\r\nok\r\n".repeat(TOTAL)).await;
+            publisher.read_msgs(TOTAL).await;
+            publisher.send("UNSUB 1\r\nPUB foo 3\r\nend\r\n").await;
+            for client in &mut clients {
+                assert_eq!(client.read_msg().await.payload, "end");
+            }
+            // The other server of its cluster must have forgotten that member before it publishes.
+            for server in &clusters[there] {
+                barrier(&mut server.raw_connected().await, &mut publisher).await;
+            }
+        }
+        // One subscriber that leaves does not take the cluster's interest with it.
+        clients[1].send("UNSUB 1\r\n").await;
+        for from in &clusters[there] {
+            let mut publisher = from.raw_connected().await;
+            barrier(&mut publisher, &mut clients[1]).await;
+            publisher.send("PUB foo 4\r\nlast\r\n").await;
+            assert_eq!(clients[0].read_msg().await.payload, "last");
         }
         drop(clients);
         for from in &clusters[there] {
+            knows(from, name, "$G", "bar", false).await;
             knows(from, name, "$G", "foo", false).await;
         }
     }

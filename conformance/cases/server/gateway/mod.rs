@@ -3,6 +3,7 @@
 mod finding;
 mod forming;
 mod interest;
+mod members;
 mod messages;
 mod monitoring;
 mod optimistic;

@@ -1,9 +1,10 @@
 //! What monitoring, events and reloads say about gateways.
 
+use super::members::{launch, member};
 use crate::Cx;
 use crate::cases::peers::route_to;
 use crate::cases::server::accounts::enter;
-use crate::cases::superclusters::{connected, gateway, knows, member, port};
+use crate::cases::superclusters::{connected, gateway, knows, port};
 use crate::kit::{PATIENCE, eventually, free_port};
 use serde_json::{Value, json};
 
@@ -92,8 +93,7 @@ async fn the_configured_block(cx: Cx) {
             {{ name: B, urls: ['nats://ivan:pwd@localhost:{one}', 'nats://localhost:{two}'] }}
          ]"
     );
-    let server = cx.server(&format!("no_sys_acc: true\n{}", gateway("A", &[], &more))).await;
-    server.allow_errors("Error ");
+    let server = launch(&cx, &format!("no_sys_acc: true\n{}", gateway("A", &[], &more))).await;
     let varz = server.varz().await;
     let mut block = varz["gateway"].clone();
     let remotes = block["gateways"].take();
@@ -140,12 +140,12 @@ async fn addresses_that_change(cx: Cx) {
 }
 
 async fn reloads_leave_gateways(cx: Cx) {
+    let nobody = free_port();
     let config = |more: &str, timeout: u8| {
         let more = format!("authorization: {{ timeout: {timeout} }}\n{more}");
-        format!("no_sys_acc: true\n{}", gateway("A", &[("B", 1)], &more))
+        format!("no_sys_acc: true\n{}", gateway("A", &[("B", nobody)], &more))
     };
-    let server = cx.server(&config("", 5)).await;
-    server.allow_errors("Error ");
+    let server = launch(&cx, &config("", 5)).await;
     server.reload(&format!("{}max_payload: 100000\n", config("", 5))).await;
     let line = server.reload_refused(&config("", 3)).await;
     assert!(line.contains("config reload not supported for Gateway"), "{line}");

@@ -1,8 +1,9 @@
 //! Clusters of older servers, which say what they do not want. The case speaks as such a server.
 
+use super::members::{launch, member};
 use crate::Cx;
 use crate::cases::jwt::Operator;
-use crate::cases::superclusters::{called, interest, knows, member};
+use crate::cases::superclusters::{called, interest, knows};
 use crate::kit::{Raw, Server};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -13,9 +14,11 @@ crate::cases! {
     wire a_cluster_without_an_account => ["TestGatewayAccountInterest"],
     wire subjects_that_a_cluster_refuses => ["TestGatewaySubjectInterest"],
     wire queue_groups_of_refused_accounts => ["TestGatewayNoAccInterestThenQSubThenRegularSub", "TestGatewayHandleUnexpectedASubUnsub"],
+    wire a_group_makes_its_account_wanted => ["TestGatewayNoAccInterestThenQSubThenRegularSub", "TestGatewayHandleUnexpectedASubUnsub"],
     wire a_cluster_that_tells_all => ["TestGatewaySendAllSubs", "TestGatewayLogAccountInterestModeSwitch"],
     wire commands_without_an_account => ["TestGatewaySendAllSubsBadProtocol"],
     wire accounts_that_nobody_knows_yet => ["TestGatewayProcessRSubNoBlockingAccountFetch"],
+    wire groups_of_unknown_accounts_are_listed => ["TestGatewayProcessRSubNoBlockingAccountFetch"],
     wire gatewayz_follows_the_mode => ["server/monitor_test.go::TestMonitorGatewayzAccounts"],
 }
 
@@ -104,6 +107,10 @@ async fn subjects_that_a_cluster_refuses(cx: Cx) {
     assert_eq!(interest(&old.server, "B", "$G").await["no_interest_count"], 2);
     old.other.send("RS+ $G *\r\n").await;
     assert!(old.gets("foo").await && old.gets("bar").await);
+    // A new connection knows nothing of that.
+    old.other.send("RS- $G foo\r\n").await;
+    assert!(!old.gets("foo").await);
+    assert!(old.again().await.gets("foo").await);
 }
 
 async fn queue_groups_of_refused_accounts(cx: Cx) {
@@ -129,6 +136,17 @@ async fn queue_groups_of_refused_accounts(cx: Cx) {
     assert!(old.gets("bar").await);
 }
 
+/// An older server sends no `A+` after it has told of a group, whoever subscribes next.
+async fn a_group_makes_its_account_wanted(cx: Cx) {
+    let mut old = Old::new(&cx, "").await;
+    old.other.send("A- $G\r\nRS+ $G bar queue 1\r\n").await;
+    assert!(old.gets("baz").await);
+    // It stays so while the group is there.
+    old.other.send("A- $G\r\n").await;
+    assert!(old.gets("baz").await);
+    assert_eq!(interest(&old.server, "B", "$G").await["num_queue_subs"], 1);
+}
+
 async fn a_cluster_that_tells_all(cx: Cx) {
     crate::exercises!("gap_areas", "11.6");
     let mut old = Old::new(&cx, "debug: true").await;
@@ -151,6 +169,9 @@ async fn commands_without_an_account(cx: Cx) {
     let mut old = Old::new(&cx, "").await;
     old.server.allow_errors("Account absent from receive-all-subscriptions-");
     for (number, name) in [(2, "start"), (3, "complete")] {
+        if name == "complete" {
+            old.other.send(format!("INFO {}\r\n", command(2, Some("JEc=")))).await;
+        }
         old.other.send(format!("INFO {}\r\n", command(number, None))).await;
         let said = old.other.read_to_close().await;
         let text = format!("Account absent from receive-all-subscriptions-{name} command");
@@ -173,18 +194,27 @@ async fn accounts_that_nobody_knows_yet(cx: Cx) {
         system.jwt,
         crate::cases::superclusters::gateway("A", &[("B", port)], "")
     );
-    let server = cx.server(&config).await;
-    server.allow_errors("");
+    let _server = launch(&cx, &config).await;
     let mut other = called(&listener, "B", json!({"gateway_iom": true})).await;
     settle(&mut other).await;
     // Its claims would have to be looked for.
-    let start = Instant::now();
     let key = account.key();
+    let start = Instant::now();
     other
         .send(format!("RS+ {key} subj queue 1\r\nRS- {key} subj queue\r\nRS- {key} subj\r\n"))
         .await;
     settle(&mut other).await;
     assert!(start.elapsed() < Duration::from_secs(1));
+}
+
+async fn groups_of_unknown_accounts_are_listed(cx: Cx) {
+    let mut old = Old::new(&cx, "").await;
+    for (said, groups) in [("RS+ X subj queue 1\r\n", 1), ("RS- X subj queue\r\n", 0)] {
+        old.other.send(said).await;
+        settle(&mut old.other).await;
+        let known = interest(&old.server, "B", "X").await;
+        assert_eq!(known["num_queue_subs"].as_u64().unwrap_or(0), groups, "{known}");
+    }
 }
 
 /// Only the outbound side: no released server accepts a gateway in the optimistic mode.

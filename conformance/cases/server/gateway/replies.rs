@@ -1,9 +1,12 @@
 //! Answers come back across gateways, also to subscribers that the other cluster does not know yet.
 
+use super::members::{member, pair};
 use crate::Cx;
-use crate::cases::peers::{formed, route_to};
+use crate::cases::leafs::Relay;
+use crate::cases::peers::formed;
 use crate::cases::server::accounts::answer;
-use crate::cases::superclusters::{called, connected, knows, member, pair, port};
+use crate::cases::superclusters::{called, connected, knows, port};
+use crate::cases::traffic::barrier;
 use crate::kit::{Raw, Server};
 use serde_json::json;
 use std::time::Duration;
@@ -13,6 +16,7 @@ crate::cases! {
     "server/gateway_test.go",
     wire new_subscriptions_have_a_way_back => ["TestGatewayMapReplyOnlyForRecentSub"],
     cluster answers_for_all_who_want_them => ["TestGatewaySendReplyAcrossGateways"],
+    cluster answers_for_others_of_the_cluster => ["TestGatewaySendReplyAcrossGateways"],
     cluster answers_to_answers => ["TestGatewayPingPongReplyAcrossGateways"],
     cluster clients_do_not_see_the_way_back => ["TestGatewayClientsDontReceiveMsgsOnGWPrefix"],
     cluster many_requests_at_once => ["TestGatewayReplyMapTracking"],
@@ -46,19 +50,23 @@ async fn new_subscriptions_have_a_way_back(cx: Cx) {
     assert_eq!(request().await, "RMSG $G foo inbox.1 2");
 }
 
-/// A cluster A of two servers, and B with one.
-async fn clusters(cx: &Cx, pool: &str) -> ([Server; 2], Server) {
+/// A cluster A of two servers, and B with one. B calls the first of A; routes pass the relay.
+async fn clusters(cx: &Cx, pool: &str) -> ([Server; 2], Server, Relay) {
     let b = member(cx, "B", &[], "").await;
     let port = port(&b).await;
     let cluster =
         |routes: &str| format!("cluster {{ listen: '127.0.0.1:-1', routes: [{routes}], {pool} }}");
     let a1 = member(cx, "A", &[("B", port)], &cluster("")).await;
     connected(&a1, 1, 1).await;
-    let a2 = member(cx, "A", &[("B", port)], &cluster(&route_to(&a1))).await;
+    let relay = Relay::to(a1.port_of("cluster")).await;
+    let route = format!("'nats-route://127.0.0.1:{}'", relay.port);
+    let a2 = member(cx, "A", &[("B", port)], &cluster(&route)).await;
     connected(&b, 1, 2).await;
     let a = [a1, a2];
     formed(&a).await;
-    (a, b)
+    // Of a pool, the route of this very account must be there.
+    barrier(&mut a[0].raw_connected().await, &mut a[1].raw_connected().await).await;
+    (a, b, relay)
 }
 
 /// A client that subscribed to this, as all of these servers know.
@@ -75,7 +83,7 @@ async fn service(at: &Server, from: &[Server], cluster: &str, subs: &str) -> Raw
 
 async fn answers_for_all_who_want_them(cx: Cx) {
     for pool in ["pool_size: -1", "pool_size: 5", "accounts: ['$G']"] {
-        let (a, b) = clusters(&cx, pool).await;
+        let (a, b, relay) = clusters(&cx, pool).await;
         let mut service = service(&b, &a, "B", "SUB foo 1\r\nSUB bar 2\r\n").await;
         for server in &a {
             for subscribes in [true, false] {
@@ -95,11 +103,39 @@ async fn answers_for_all_who_want_them(cx: Cx) {
                 service.expect_nothing(Duration::from_millis(1)).await;
             }
         }
+        // On a slow route the answer comes to the first server before the subscription does.
+        ask_by_a_slow_route(&a[1], &mut service, &relay).await;
+    }
+}
+
+/// A new client asks, and gets one answer on the subject `late`.
+async fn ask_by_a_slow_route(server: &Server, service: &mut Raw, relay: &Relay) {
+    let mut client = server.raw_connected().await;
+    relay.set_rtt(Duration::from_millis(400));
+    client.send("SUB late 1\r\nPUB foo late 5\r\nhello\r\n").await;
+    let request = service.read_msg().await;
+    answer(service, &request, "reply").await;
+    assert_eq!(client.read_msg().await.brief(), "late 1 reply");
+    relay.set_rtt(Duration::ZERO);
+    client.expect_nothing(Duration::from_millis(250)).await;
+}
+
+/// An answer that is sent to the server that asked also reaches subscribers on the other one.
+async fn answers_for_others_of_the_cluster(cx: Cx) {
+    for pool in ["pool_size: -1", "pool_size: 5", "accounts: ['$G']"] {
+        let (a, b, relay) = clusters(&cx, pool).await;
+        let mut service = service(&b, &a, "B", "SUB foo 1\r\n").await;
+        let mut beside = a[0].raw_connected().await;
+        beside.send("SUB late 1\r\n").await;
+        barrier(&mut a[1].raw_connected().await, &mut beside).await;
+        ask_by_a_slow_route(&a[1], &mut service, &relay).await;
+        assert_eq!(beside.read_msg().await.brief(), "late 1 reply");
+        beside.flush().await;
     }
 }
 
 async fn answers_to_answers(cx: Cx) {
-    let (a, b) = clusters(&cx, "").await;
+    let (a, b, _relay) = clusters(&cx, "").await;
     let mut service = service(&b, &a, "B", "SUB foo 1\r\nSUB back 2\r\n").await;
     for server in &a {
         let mut client = server.raw_connected().await;
@@ -168,7 +204,8 @@ async fn answers_from_leaf_nodes(cx: Cx) {
     let b = cx.server(&config("B", &[])).await;
     let a = cx.server(&config("A", &[("B", port(&b).await)])).await;
     for server in [&a, &b] {
-        server.allow_errors("Error connecting to");
+        server.allow_errors("Error connecting to implicit gateway");
+        server.allow_errors("Error connecting to explicit gateway");
         connected(server, 1, 1).await;
     }
     let url = format!("nats://127.0.0.1:{}", crate::cases::peers::leaf_port(&b).await);

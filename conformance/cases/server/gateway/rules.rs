@@ -1,8 +1,9 @@
 //! Who may connect, and what servers say first.
 
+use super::members::{launch, member, routed};
 use crate::Cx;
-use crate::cases::superclusters::{called, caller, connected, connections, gateway, member, port};
-use crate::kit::{PATIENCE, Raw, eventually};
+use crate::cases::superclusters::{called, caller, connected, connections, gateway, port};
+use crate::kit::{PATIENCE, Raw, Server, eventually, free_port};
 use serde_json::json;
 use tokio::net::TcpListener;
 
@@ -70,22 +71,41 @@ async fn a_password_between_clusters(cx: Cx) {
     }
 }
 
+/// The answer to a caller that sent an error in place of CONNECT, if it reads on until then.
+const REFUSED: &str = "Gateway Error 'Authorization Violation'";
+
 async fn a_cluster_of_another_name(cx: Cx) {
-    let c = member(&cx, "C", &[], "").await;
-    let a = member(&cx, "A", &[("B", port(&c).await)], "").await;
+    let port = free_port();
+    let listen = format!("listen: '127.0.0.1:{port}'");
+    let named = |name: &str| format!("no_sys_acc: true\n{}", gateway(name, &[], &listen));
+    let mut c = launch(&cx, &named("C")).await;
+    let a = member(&cx, "A", &[("B", port)], "").await;
     a.allow_errors("Failing connection to gateway \"B\"");
-    c.allow_errors("");
+    // What it gets first is A's error, and no CONNECT.
+    c.allow_errors("authentication error");
+    a.allow_errors(REFUSED);
     a.log_line("Failing connection to gateway \"B\", remote gateway name is \"C\"").await;
     assert_eq!(connections(&a).await, (0, 0));
+    // A keeps calling, and finds the right one.
+    c.stop().await;
+    let b = launch(&cx, &named("B")).await;
+    for server in [&a, &b] {
+        connected(server, 1, 1).await;
+    }
 }
 
 async fn ports_for_others(cx: Cx) {
     let b = member(&cx, "B", &[], "cluster { listen: '127.0.0.1:-1' }").await;
-    b.allow_errors("");
+    let wrong_port = "Attempt to connect to gateway \"B\" using wrong port";
+    // The port for clients reads A's error, and that for routes misses a CONNECT before it.
+    for line in [wrong_port, "authentication error", "attempted to connect to gateway port"] {
+        b.allow_errors(line);
+    }
     for port in [b.port(), b.port_of("cluster")] {
         let a = member(&cx, "A", &[("B", port)], "").await;
-        a.allow_errors("");
-        a.log_line("Attempt to connect to gateway \"B\" using wrong port").await;
+        a.allow_errors(wrong_port);
+        a.allow_errors(REFUSED);
+        a.log_line(wrong_port).await;
         assert_eq!(connections(&a).await, (0, 0));
     }
     let mut client = Raw::tcp(([127, 0, 0, 1], port(&b).await).into()).await;
@@ -129,24 +149,28 @@ async fn problems_at_the_start(cx: Cx) {
 }
 
 async fn all_interfaces(cx: Cx) {
-    let any = |cluster, remotes: &[(&str, u16)]| {
-        format!("no_sys_acc: true\n{}", gateway(cluster, remotes, "listen: '0.0.0.0:-1'"))
+    let start = async |cluster: &str, remotes: &[(&str, u16)], known: Option<&Server>| {
+        let block = gateway(cluster, remotes, "listen: '0.0.0.0:-1'");
+        let config = format!("no_sys_acc: true\n{block}{}", routed(known));
+        let server = launch(&cx, &config).await;
+        server.allow_errors("Could not find any non-local IP");
+        (server, config)
     };
-    let b = cx.server(&any("B", &[])).await;
-    b.allow_errors("Could not find any non-local IP");
-    // A ends first, and B may call it again at once.
-    b.allow_errors("Error connecting to implicit gateway");
-    let a = cx.server(&any("A", &[("B", port(&b).await)])).await;
-    a.allow_errors("Could not find any non-local IP");
-    for server in [&a, &b] {
-        connected(server, 1, 1).await;
-        let mut other = Raw::tcp(([127, 0, 0, 1], port(server).await).into()).await;
-        let urls = other.info().await["gateway_urls"].to_string();
-        assert!(!urls.contains("0.0.0.0"), "{urls}");
+    let b1 = start("B", &[], None).await;
+    let b2 = start("B", &[], Some(&b1.0)).await;
+    let a = start("A", &[("B", port(&b1.0).await)], None).await;
+    for (reloaded, config) in [&b1, &b2, &a] {
+        connected(&a.0, 1, 2).await;
+        reloaded.reload(config).await;
+        for (server, _) in [&b1, &b2, &a] {
+            eventually(PATIENCE, async || connections(server).await.0 == 1).await;
+            let mut other = Raw::tcp(([127, 0, 0, 1], port(server).await).into()).await;
+            let urls = other.info().await["gateway_urls"].to_string();
+            assert!(!urls.contains("0.0.0.0"), "{urls}");
+        }
+        let learned = a.0.varz().await["gateway"]["gateways"][0]["urls"].to_string();
+        assert!(learned.contains(':') && !learned.contains("0.0.0.0"), "{learned}");
     }
-    let config = any("B", &[]);
-    b.reload(&config).await;
-    connected(&b, 1, 1).await;
 }
 
 async fn pings_on_gateways(cx: Cx) {
@@ -200,8 +224,7 @@ async fn deadlines_of_writes(cx: Cx) {
     let port = listener.local_addr().unwrap().port();
     let more = "write_deadline: '200ms', write_timeout: close";
     let config = format!("no_sys_acc: true\n{}", gateway("A", &[("B", port)], more));
-    let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    let server = launch(&cx, &config).await;
     let raw = called(&listener, "B", json!({})).await;
     // B reads nothing any more, so a write to it takes too long.
     let mut client = server.raw_connected().await;

@@ -1,16 +1,20 @@
 //! TLS between clusters.
 
+use super::members::{launch, routed};
 use crate::Cx;
 use crate::cases::leafs::Relay;
 use crate::cases::superclusters::{connected, connections, gateway, port};
 use crate::kit::tls::{Authority, Identity};
-use crate::kit::{Server, free_port, never};
+use crate::kit::{PATIENCE, Raw, Server, eventually, free_port, never};
 use std::time::Duration;
+use tokio::net::TcpListener;
 
 crate::cases! {
     "server/gateway_test.go",
     cluster clusters_with_tls => ["TestGatewayTLS", "TestGatewayTLSErrors"],
-    cluster names_in_certificates => ["TestGatewayServerNameInTLSConfig", "test/gateway_test.go::TestGatewayTLSMixedIPAndDNS"],
+    cluster names_in_certificates => ["TestGatewayServerNameInTLSConfig"],
+    cluster names_and_addresses_in_one_cluster => ["test/gateway_test.go::TestGatewayTLSMixedIPAndDNS"],
+    cluster handshakes_that_take_too_long => ["TestGatewaySingleOutbound", "TestGatewayTLS"],
     cluster certificates_of_known_clusters => ["TestGatewayTLSCertificateImplicitAllowPass", "TestGatewayTLSCertificateImplicitAllowFail"],
     cluster a_reload_brings_certificates => ["TestGatewayTLSConfigReload", "TestGatewayTLSConfigReloadForRemote"],
     cluster a_reload_counts_for_learned_clusters => ["TestGatewayTLSConfigReloadForImplicitRemote"],
@@ -26,10 +30,9 @@ fn tls(authority: &Authority, ca: &Authority, names: &[&str], more: &str) -> Str
 }
 
 async fn start(cx: &Cx, config: &str) -> Server {
-    let server = cx.server(&format!("no_sys_acc: true\n{config}")).await;
+    let server = launch(cx, &format!("no_sys_acc: true\n{config}")).await;
     server.allow_errors("TLS gateway handshake error");
     server.allow_errors("TLS handshake timeout");
-    server.allow_errors("Error ");
     server
 }
 
@@ -55,6 +58,12 @@ async fn clusters_with_tls(cx: Cx) {
     for server in [&a, &b] {
         connected(server, 1, 1).await;
     }
+    // The other way round: who calls wants TLS, and the port has none.
+    let plain = start(&cx, &gateway("D", &[], "")).await;
+    plain.allow_errors("authentication error");
+    let strict = start(&cx, &gateway("E", &[("D", port(&plain).await)], &block)).await;
+    strict.log_line("TLS gateway handshake error").await;
+    assert_eq!(connections(&strict).await, (0, 0));
 }
 
 async fn names_in_certificates(cx: Cx) {
@@ -77,6 +86,47 @@ async fn names_in_certificates(cx: Cx) {
     connected(&a, 1, 0).await;
 }
 
+/// The name by which B knows one server of A is not in the certificate of the other.
+async fn names_and_addresses_in_one_cluster(cx: Cx) {
+    let authority = Authority::new(cx.dir(), "ca");
+    let by_address = tls(&authority, &authority, &["127.0.0.1"], "");
+    let by_name = tls(&authority, &authority, &["localhost", "127.0.0.1"], "");
+    let block = |tls: &str| gateway("A", &[], &format!("{tls}\nconnect_retries: 3"));
+    let a1 = start(&cx, &(block(&by_address) + routed(None).as_str())).await;
+    let a2 = start(&cx, &(block(&by_name) + routed(Some(&a1)).as_str())).await;
+    let remote = format!("{{ name: A, url: 'nats://localhost:{}' }}", port(&a2).await);
+    let b = start(&cx, &gateway("B", &[], &format!("{by_name}\ngateways: [{remote}]"))).await;
+    connected(&b, 1, 2).await;
+    let known = format!("127.0.0.1:{}", port(&a1).await);
+    eventually(PATIENCE, async || b.varz().await["gateway"].to_string().contains(&known)).await;
+    drop(a2);
+    eventually(3 * PATIENCE, async || connections(&a1).await == (1, 1)).await;
+    connected(&b, 1, 1).await;
+}
+
+async fn handshakes_that_take_too_long(cx: Cx) {
+    let authority = Authority::new(cx.dir(), "ca");
+    let block = tls(&authority, &authority, &["127.0.0.1"], "");
+    let port_b = free_port();
+    let mute = TcpListener::bind(("127.0.0.1", port_b)).await.unwrap();
+    // The remote's own timeout counts, and the gateway's is longer than the case waits.
+    let [long, short] =
+        ["timeout: 60,", "timeout: 1,"].map(|own| block.replace("timeout: 5,", own));
+    let more =
+        format!("{long}\ngateways: [{{ name: B, url: 'nats://127.0.0.1:{port_b}', {short} }}]");
+    let a = start(&cx, &gateway("A", &[], &more)).await;
+    for _ in 0..2 {
+        Raw::accepted(&mute).await.read_to_close().await;
+    }
+    drop(mute);
+    let b = start(&cx, &gateway("B", &[], &format!("listen: '127.0.0.1:{port_b}'\n{block}"))).await;
+    for server in [&a, &b] {
+        connected(server, 1, 1).await;
+    }
+    // No attempt that failed has left a second caller behind.
+    never(Duration::from_millis(1500), async || connections(&b).await.1 > 1).await;
+}
+
 async fn certificates_of_known_clusters(cx: Cx) {
     let authority = Authority::new(cx.dir(), "ca");
     for (host, knows) in [("localhost", true), ("127.0.0.1", false)] {
@@ -92,7 +142,10 @@ async fn certificates_of_known_clusters(cx: Cx) {
         let a = start(&cx, &gateway("A", &[], &more(port_a))).await;
         let b = start(&cx, &gateway("B", &[], &more(port_b))).await;
         for server in [&a, &b] {
-            server.allow_errors("");
+            if !knows {
+                server.allow_errors("authentication error");
+                server.allow_errors("Gateway Error 'Authorization Violation'");
+            }
             match knows {
                 true => connected(server, 1, 1).await,
                 false => drop(server.log_line("authentication error").await),
@@ -165,13 +218,11 @@ async fn pinned_certificates(cx: Cx) {
     // The files of both have the same names, so A's come last.
     let own_again = tls(&authority, &authority, &["127.0.0.1"], "");
     assert_eq!(own, own_again);
-    let a = cx.server(&a_with(&format!("'{pin}'"))).await;
-    a.allow_errors("certificate not pinned");
-    a.allow_errors("Error ");
+    let a = launch(&cx, &a_with(&format!("'{pin}'"))).await;
+    a.allow_errors("TLS gateway handshake error: certificate not pinned");
     let b =
         format!("tls {{ cert_file: {cert:?}, key_file: {key:?}, ca_file: {ca:?}, timeout: 5 }}");
     let b = start(&cx, &gateway("B", &[("A", port(&a).await)], &b)).await;
-    b.allow_errors("");
     for server in [&a, &b] {
         connected(server, 1, 1).await;
     }

@@ -186,7 +186,7 @@ async fn domain(cx: &Cx, name: &str, remote: Option<&str>) -> Server {
         leafnodes {{ {leafnodes} }}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     joined(&server, usize::from(remote.is_some())).await;
     server
 }

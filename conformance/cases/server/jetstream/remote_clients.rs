@@ -167,7 +167,7 @@ async fn deliveries_keep_their_subject(cx: Cx) {
     let start = async |name: &str, remotes: &[(&str, u16)], more: &str| {
         let system = "accounts { SYS {} }\nsystem_account: SYS\n";
         let server = cx.server(&(superclusters::gateway(name, remotes, "") + system + more)).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server
     };
     let hub = start("B", &[], &(cluster("") + "\nleaf { listen: '127.0.0.1:-1' }")).await;

@@ -6,6 +6,7 @@ mod fast;
 mod kills;
 mod origins;
 mod settings;
+mod sites;
 
 crate::collect! {
     atomic,

@@ -56,7 +56,7 @@ async fn used_bytes(cx: Cx) {
         "no_auth_user: u\naccounts {{ {SYS}\nU {{ users: [{{ user: u, password: p }}], \
          jetstream: {{ max_mem: 1KB, max_file: 8000, max_streams: 3, max_consumers: 2 }} }} }}"
     );
-    let cluster = cluster_with(&cx, 3, "max_file_store: 1GB", &accounts).await;
+    let cluster = cluster_with(&cx, 5, "max_file_store: 1GB", &accounts).await;
     let js = cluster.js(0).await;
     for (name, replicas, messages) in [("foo", 1, 25), ("bar", 2, 75), ("baz", 3, 10)] {
         js.stream(name, replicas, json!({})).await;

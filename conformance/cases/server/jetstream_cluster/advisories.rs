@@ -1,7 +1,9 @@
 //! What a cluster tells of its streams and consumers, and what it does not tell again.
 
 use super::cluster::{ELECTION, cluster};
-use super::js::{next_json, stream, take};
+use super::js::{next, next_json, sequences, stream, take};
+use super::kinds::alone;
+use super::snapshots::{backup, send_archive};
 use crate::Cx;
 use crate::cases::sites::settle;
 use futures_util::StreamExt;
@@ -16,6 +18,7 @@ crate::cases! {
     cluster none_for_restarts => ["TestJetStreamClusterNoRestartAdvisories"],
     cluster pauses => ["server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseAdvisories": "each pause and its end are told once, but not a new leader", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseViaEndpoint": "nothing is delivered until the pause ends", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseResumeViaEndpoint": "INFO tells of the pause until it is taken back", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseTimerFollowsLeader": "a pause ends in time under another leader", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseHeartbeats": "a paused consumer sends its heartbeats"],
     cluster the_system_account_gets_copies => [],
+    cluster of_backups => ["TestJetStreamClusterStreamAdvisories"],
 }
 
 async fn of_changes(cx: Cx) {
@@ -74,7 +77,13 @@ async fn none_for_restarts(cx: Cx) {
     let mut cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     js.stream("TEST", 3, json!({})).await;
-    for n in 0..5 {
+    // Streams of one replica go to each server in turn.
+    for n in 0..3 {
+        let name = format!("ONE-{n}");
+        js.stream(&name, 1, json!({})).await;
+        js.publish_many(&name, 100).await;
+    }
+    for n in 0..10 {
         js.consumer("TEST", &format!("dlc-{n}"), json!({})).await;
     }
     js.publish_many("TEST", 100).await;
@@ -155,6 +164,19 @@ async fn pauses(cx: Cx) {
     }
     let more = tokio::time::timeout(Duration::from_millis(50), told.next()).await;
     assert!(more.is_err(), "{more:?}");
+
+    // A push consumer that is made with a pause tells of both its ends, and delivers nothing in between.
+    let mut pushed = js.subscribe("late").await;
+    let mut told = js.subscribe("$JS.EVENT.ADVISORY.CONSUMER.PAUSE.TEST.late").await;
+    let until = Timestamp::now() + SignedDuration::from_secs(3);
+    let config = json!({"deliver_subject": "late", "pause_until": until.to_string()});
+    js.consumer("TEST", "late", config).await;
+    assert_eq!(sequences(&take(&mut pushed, 1).await), [1]);
+    assert!(Timestamp::now() >= until);
+    assert_eq!(sequences(&take(&mut pushed, 9).await), Vec::from_iter(2..=10));
+    for paused in [true, false] {
+        assert_eq!(next_json(&mut told).await["paused"], paused);
+    }
 }
 
 async fn the_system_account_gets_copies(cx: Cx) {
@@ -194,4 +216,35 @@ async fn the_system_account_gets_copies(cx: Cx) {
     cluster.kill(1);
     cluster.kill(2);
     expect(&["STREAM.QUORUM_LOST", "CONSUMER.QUORUM_LOST"]).await;
+}
+
+async fn of_backups(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let (_server, single) = alone(&cx).await;
+    let member = cluster.js(0).await;
+    for (js, replicas) in [(&single, 1), (&member, 1), (&member, 3)] {
+        let name = &format!("S{replicas}");
+        let mut sub = js.subscribe(&format!("$JS.EVENT.ADVISORY.STREAM.*.{name}")).await;
+        // Those of one step come from several servers, in any order.
+        let mut are_next = async |kinds: &[&str]| {
+            let mut due = kinds.to_vec();
+            due.retain(|kind| replicas > 1 || *kind != "LEADER_ELECTED");
+            while !due.is_empty() {
+                let subject = next(&mut sub).await.subject.to_string();
+                let at = due.iter().position(|kind| subject.split('.').nth(4) == Some(*kind));
+                due.remove(at.unwrap_or_else(|| panic!("{subject} instead of {due:?}")));
+            }
+        };
+        js.stream(name, replicas, json!({})).await;
+        are_next(&["CREATED", "LEADER_ELECTED"]).await;
+        js.ask(&format!("STREAM.UPDATE.{name}"), stream(name, replicas, json!({"max_msgs": 9})))
+            .await;
+        are_next(&["UPDATED"]).await;
+        let backup = backup(js, name).await;
+        are_next(&["SNAPSHOT_CREATE", "SNAPSHOT_COMPLETE"]).await;
+        js.ask(&format!("STREAM.DELETE.{name}"), Value::Null).await;
+        are_next(&["DELETED"]).await;
+        send_archive(js, name, &backup, json!({})).await;
+        are_next(&["RESTORE_CREATE", "CREATED", "LEADER_ELECTED", "RESTORE_COMPLETE"]).await;
+    }
 }

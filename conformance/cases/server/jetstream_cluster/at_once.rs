@@ -2,6 +2,7 @@
 
 use super::cluster::{ELECTION, SYS, cluster, cluster_with};
 use super::js::{Js, consumer, stream};
+use super::replicas::restart_with_snapshots;
 use crate::Cx;
 use crate::kit::eventually;
 use futures_util::future::join_all;
@@ -32,21 +33,31 @@ async fn one_stream(cx: Cx) {
     let clients = [cluster.js(0).await, cluster.js(1).await, cluster.js(2).await];
     let config = stream("TEST", 3, json!({"subjects": ["common.*.*"]}));
     for _ in 0..2 {
-        for answer in all_ask(&clients, 10, "STREAM.CREATE.TEST", &config).await {
+        for answer in all_ask(&clients, 34, "STREAM.CREATE.TEST", &config).await {
             assert!(answer["error"].is_null(), "{answer}");
         }
     }
     clients[0].publish("common.a.b", "OK").await;
+    // A replica catches up from a snapshot only if all agree on where to ask for the messages.
     cluster.stop(1).await;
-    cluster.start(1).await;
-    cluster.ready().await;
-    clients[0].stream_leader("TEST").await;
+    clients[0].stream_leader_without("TEST", 1).await;
+    clients[0].publish_many("common.a.b", 99).await;
+    let js = restart_with_snapshots(&mut cluster).await;
+    js.stream_leader("TEST").await;
     // The cluster's own group, and one for the stream.
     for at in 0..3 {
-        eventually(ELECTION, async || cluster.server(at).json("/jsz").await["ha_assets"] == 2)
-            .await;
+        eventually(ELECTION, async || {
+            let jsz = cluster.server(at).json("/jsz").await;
+            jsz["ha_assets"] == 2 && jsz["messages"] == 100
+        })
+        .await;
     }
-    assert_eq!(clients[0].info("TEST").await["state"]["messages"], 1);
+
+    // A stream of one replica is counted once against the limit, too.
+    js.ask("STREAM.DELETE.TEST", Value::Null).await;
+    for answer in all_ask(&[js], 15, "STREAM.CREATE.ONE", &stream("ONE", 1, json!({}))).await {
+        assert!(answer["error"].is_null(), "{answer}");
+    }
 }
 
 async fn one_consumer(cx: Cx) {
@@ -100,7 +111,7 @@ async fn the_last_room(cx: Cx) {
     }
     let names: Vec<String> = (0..8).map(|n| format!("S-{n}")).collect();
     let made = names.iter().enumerate().map(|(n, name)| {
-        clients[n % 2].try_ask(&format!("STREAM.CREATE.{name}"), stream(name, 1, json!({})))
+        clients[n % 2].try_ask(&format!("STREAM.CREATE.{name}"), stream(name, 3, json!({})))
     });
     let answers = join_all(made).await;
     assert_eq!(answers.iter().filter(|answer| answer["error"].is_null()).count(), 2, "{answers:?}");

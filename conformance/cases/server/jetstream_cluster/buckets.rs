@@ -1,19 +1,21 @@
 //! Key-value buckets and object stores with several copies, as client libraries use them.
 
 use super::cluster::{ELECTION, cluster};
-use super::js::{Js, next};
+use super::js::{Js, next, with};
 use crate::Cx;
 use crate::kit::eventually;
 use async_nats::jetstream::{self, kv, object_store};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use serde_json::json;
 use tokio::io::AsyncReadExt;
 
 crate::cases! {
     "server/jetstream_cluster_2_test.go",
     cluster one_creates_a_key => ["TestJetStreamClusterKVMultipleConcurrentCreate", "server/jetstream_cluster_4_test.go::TestJetStreamClusterKeyValueLastSeqMismatch"],
-    cluster watchers => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterKVWatchersWithServerDown", "server/jetstream_cluster_3_test.go::TestJetStreamClusterDirectGetStreamUpgrade"],
+    cluster watchers => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterKVWatchersWithServerDown"],
     cluster objects => [],
+    cluster direct_gets_after_an_update => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterDirectGetStreamUpgrade"],
 }
 
 fn context(js: &Js) -> jetstream::Context {
@@ -33,8 +35,12 @@ async fn one_creates_a_key(cx: Cx) {
     assert_eq!(store.update("name", "rip".into(), 1).await.unwrap(), 2);
     assert!(store.update("name", "late".into(), 1).await.is_err());
     // No key has this revision; the last one of the key itself is 0.
-    let refused = store.update("baz", "3".into(), 1).await.unwrap_err();
-    assert!(format!("{refused:?}").contains("wrong last sequence: 0"), "{refused:?}");
+    let single = context(&js).create_key_value(bucket("ONE", 1)).await.unwrap();
+    single.create("name", "dlc".into()).await.unwrap();
+    for store in [&store, &single] {
+        let refused = store.update("baz", "3".into(), 1).await.unwrap_err();
+        assert!(format!("{refused:?}").contains("wrong last sequence: 0"), "{refused:?}");
+    }
     let leader = js.stream_leader("KV_TEST").await;
     for at in [cluster.others(leader)[0], leader] {
         cluster.stop(at).await;
@@ -91,4 +97,23 @@ async fn objects(cx: Cx) {
     assert!(read == content);
     store.delete("large").await.unwrap();
     assert!(store.get("large").await.is_err());
+}
+
+async fn direct_gets_after_an_update(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    let config = json!({
+        "subjects": ["$KV.B.>"], "discard": "new", "max_msgs_per_subject": 1, "deny_delete": true,
+    });
+    let config = js.stream("KV_B", 3, config).await["config"].take();
+    let store = context(&js).get_key_value("B").await.unwrap();
+    store.put("key", "value".into()).await.unwrap();
+    assert_eq!(store.get("key").await.unwrap().unwrap(), "value");
+    let direct = async || js.client.request("$JS.API.DIRECT.GET.KV_B.$KV.B.key", "".into()).await;
+    assert!(direct().await.is_err());
+
+    js.ask("STREAM.UPDATE.KV_B", with(config, json!({"allow_direct": true}))).await;
+    eventually(ELECTION, async || direct().await.is_ok_and(|got| got.payload == "value")).await;
+    let store = context(&js).get_key_value("B").await.unwrap();
+    assert_eq!(store.get("key").await.unwrap().unwrap(), "value");
 }

@@ -1,16 +1,26 @@
 //! Servers that come back: what they missed, and what they had.
 
-use super::cluster::{ELECTION, cluster};
-use super::js::{followers_of, named};
+use super::cluster::{Cluster, ELECTION, cluster};
+use super::js::{Js, SECOND, followers_of, named};
+use super::replicas::{
+    extent, hand_lead, replicas_hold, restart_with_snapshots, stream_led_by_first,
+};
 use crate::Cx;
 use crate::kit::eventually;
+use futures_util::future::join_all;
 use serde_json::{Value, json};
+use std::cell::Cell;
+use std::time::Duration;
 
 crate::cases! {
     "server/jetstream_cluster_1_test.go",
-    cluster the_leader_comes_back => ["TestJetStreamClusterStreamNormalCatchup": "it gets the messages stored meanwhile, but not the deleted one", "TestJetStreamClusterExtendedStreamInfo": "INFO shows it as not current while it is gone, and as current later", "TestJetStreamClusterStreamSnapshotCatchup": "its deleted messages are those of the others", "TestJetStreamClusterStreamSnapshotCatchupWithPurge": "a purge while it catches up holds on it, too"],
-    cluster all_servers_restart => ["TestJetStreamClusterRestoreSingleConsumer": "stream and consumer with one copy are listed again", "TestJetStreamClusterDeleteMsgAndRestart": "a deleted message stays deleted", "TestJetStreamClusterPurgeReplayAfterRestart": "a purge is not applied to later messages", "server/jetstream_cluster_2_test.go::TestJetStreamClusterSnapshotBeforePurgeAndCatchup": "every server has the messages after the purge"],
+    cluster the_leader_comes_back => ["TestJetStreamClusterStreamNormalCatchup": "it gets the messages stored meanwhile, but not the deleted one", "TestJetStreamClusterExtendedStreamInfo": "INFO shows it as not current while it is gone, and as current later"],
+    cluster all_servers_restart => ["TestJetStreamClusterRestoreSingleConsumer": "stream and consumer with one copy are listed again", "TestJetStreamClusterDeleteMsgAndRestart": "a deleted message stays deleted", "TestJetStreamClusterPurgeReplayAfterRestart": "a purge is not applied to later messages"],
     cluster changes_while_a_server_is_gone => ["TestJetStreamClusterMetaSnapshotsAndCatchup", "TestJetStreamClusterMetaSnapshotsMultiChange", "server/jetstream_cluster_3_test.go::TestJetStreamClusterDeleteConsumerWhileServerDown"],
+    cluster changes_in_a_snapshot => ["TestJetStreamClusterMetaSnapshotsAndCatchup", "TestJetStreamClusterMetaSnapshotsMultiChange", "server/jetstream_cluster_3_test.go::TestJetStreamClusterDeleteConsumerWhileServerDown"],
+    cluster removals_around_a_snapshot => ["TestJetStreamClusterStreamSnapshotCatchup", "TestJetStreamClusterStreamSnapshotCatchupWithPurge"],
+    cluster ids_in_a_snapshot => ["server/jetstream_cluster_2_test.go::TestJetStreamClusterDuplicateMsgIdsOnCatchupAndLeaderTakeover", "server/jetstream_cluster_3_test.go::TestJetStreamClusterStreamFailTrackingSnapshots"],
+    cluster while_messages_come_and_expire => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterFirstSeqMismatch"],
 }
 
 async fn the_leader_comes_back(cx: Cx) {
@@ -94,7 +104,24 @@ async fn all_servers_restart(cx: Cx) {
 }
 
 async fn changes_while_a_server_is_gone(cx: Cx) {
-    let mut cluster = cluster(&cx, 3).await;
+    Box::pin(missed_changes(&cx, false)).await;
+}
+
+async fn changes_in_a_snapshot(cx: Cx) {
+    Box::pin(missed_changes(&cx, true)).await;
+}
+
+/// Starts the server that is gone. If the others restart too, they have snapshots in place of their logs.
+async fn comes_back(cluster: &mut Cluster, by_snapshot: bool) -> Js {
+    if by_snapshot {
+        cluster.stop_all().await;
+    }
+    cluster.start_all().await;
+    cluster.js(cluster.ready().await).await
+}
+
+async fn missed_changes(cx: &Cx, by_snapshot: bool) {
+    let mut cluster = cluster(cx, 3).await;
     let leader = cluster.leader().await;
     let js = cluster.js(leader).await;
     js.stream("old", 3, json!({})).await;
@@ -114,8 +141,7 @@ async fn changes_while_a_server_is_gone(cx: Cx) {
     js.stream("new", 2, json!({})).await;
     let updated = super::js::stream("kept", 3, json!({"subjects": ["kept", "more"]}));
     js.ask("STREAM.UPDATE.kept", updated).await;
-    cluster.start(gone).await;
-    cluster.ready().await;
+    let js = comes_back(&mut cluster, by_snapshot).await;
     js.stream_leader("kept").await;
     eventually(ELECTION, async || {
         let copy = cluster.copy(gone, "kept").await;
@@ -133,12 +159,119 @@ async fn changes_while_a_server_is_gone(cx: Cx) {
     assert_eq!(followers_of(&info).len(), 2);
     // Gone again, while everything is deleted.
     cluster.stop(gone).await;
-    js.stream_leader_without("kept", gone).await;
+    let js = cluster.js(cluster.leader().await).await;
     for name in ["kept", "new", "new-0", "new-1", "new-2", "new-3"] {
+        js.stream_leader_without(name, gone).await;
         js.ask(&format!("STREAM.DELETE.{name}"), Value::Null).await;
     }
-    cluster.start(gone).await;
-    cluster.ready().await;
+    comes_back(&mut cluster, by_snapshot).await;
     eventually(ELECTION, async || cluster.server(gone).json("/jsz").await["streams"] == 0).await;
     cluster.healthy(gone).await;
+}
+
+/// Restarts servers 0 and 1, which replaces their logs by snapshots, while server 2 stays away.
+async fn snapshot_without_the_third(cluster: &mut Cluster) -> Js {
+    cluster.stop_all().await;
+    cluster.start(0).await;
+    cluster.start(1).await;
+    cluster.ready().await;
+    cluster.js(0).await
+}
+
+async fn removals_around_a_snapshot(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    let names = ["DELETED", "PURGED"];
+    for name in names {
+        js.stream(name, 3, json!({})).await;
+        js.publish_many(name, 2).await;
+        hand_lead(&js, name, 2).await;
+    }
+    cluster.stop(2).await;
+    cluster.leader().await;
+    for name in names {
+        js.stream_leader_without(name, 2).await;
+        js.publish_many(name, 100).await;
+    }
+    for seq in [51, 52] {
+        js.ask("STREAM.MSG.DELETE.DELETED", json!({"seq": seq})).await;
+    }
+    let js = snapshot_without_the_third(&mut cluster).await;
+    for name in names {
+        js.stream_leader_without(name, 2).await;
+    }
+    // The snapshot has this message, which the leader can no longer send.
+    js.ask("STREAM.MSG.DELETE.DELETED", json!({"seq": 101})).await;
+    js.publish_many("DELETED", 100).await;
+
+    cluster.start(2).await;
+    js.ask("STREAM.PURGE.PURGED", Value::Null).await;
+    replicas_hold(&cluster, "DELETED", [199, 1, 202]).await;
+    replicas_hold(&cluster, "PURGED", [0, 103, 102]).await;
+    cluster.same("DELETED", 3).await;
+    hand_lead(&js, "DELETED", 2).await;
+    let info = js.ask("STREAM.INFO.DELETED", json!({"deleted_details": true})).await;
+    assert_eq!(info["state"]["deleted"], json!([51, 52, 101]));
+    assert_eq!(extent(&hand_lead(&js, "PURGED", 2).await["state"]), [0, 103, 102]);
+}
+
+async fn ids_in_a_snapshot(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    stream_led_by_first(&js, "S", json!({"duplicate_window": 600 * SECOND})).await;
+    let publish = async |js: &Js, first: u64, is_duplicate: bool| {
+        for batch in Vec::from_iter(first..first + 1000).chunks(200) {
+            let answers = batch.iter().map(async |id| {
+                js.publish_with("S", &[("Nats-Msg-Id", id.to_string().as_str())], "").await
+            });
+            for answer in join_all(answers).await {
+                assert!(answer["error"].is_null(), "{answer}");
+                assert_eq!(answer["duplicate"] == true, is_duplicate, "{answer}");
+            }
+        }
+    };
+    publish(&js, 0, false).await;
+    publish(&js, 0, true).await;
+    cluster.stop(2).await;
+    publish(&js, 1000, false).await;
+    publish(&js, 1000, true).await;
+
+    let js = restart_with_snapshots(&mut cluster).await;
+    replicas_hold(&cluster, "S", [2000, 1, 2000]).await;
+    hand_lead(&js, "S", 2).await;
+    publish(&js, 500, true).await;
+    assert_eq!(js.publish("S", "").await, 2001);
+    replicas_hold(&cluster, "S", [2001, 1, 2001]).await;
+}
+
+/// All that the returning server has, and all that the snapshot names, has expired by then.
+async fn while_messages_come_and_expire(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    stream_led_by_first(&js, "S", json!({"max_age": 2 * SECOND})).await;
+    js.publish_many("S", 100).await;
+    cluster.stop(2).await;
+    js.publish_many("S", 100).await;
+    let js = snapshot_without_the_third(&mut cluster).await;
+    let is_done = Cell::new(false);
+    let load = async {
+        while !is_done.get() {
+            js.publish_at_last("S", "").await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let returning = async {
+        let expired = |info: &Value| info["state"]["first_seq"].as_u64() > Some(210);
+        let [_, _, last] = extent(&js.await_answer("STREAM.INFO.S", expired).await["state"]);
+        cluster.start(2).await;
+        eventually(ELECTION, async || {
+            cluster.copy(2, "S").await["state"]["last_seq"].as_u64() > Some(last + 50)
+        })
+        .await;
+        is_done.set(true);
+    };
+    tokio::join!(load, returning);
+    let last = js.publish_at_last("S", "").await;
+    replicas_hold(&cluster, "S", [0, last + 1, last]).await;
+    assert!(!cluster.server(2).log().contains("sequence mismatch"));
 }

@@ -2,8 +2,9 @@
 
 use super::cluster::{ELECTION, cluster};
 use super::js::{MS, SECOND, followers_of, leader_of, next, payloads, sequences, take, with};
+use super::kinds::alone;
 use crate::Cx;
-use crate::kit::eventually;
+use crate::kit::{eventually, never};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ crate::cases! {
     cluster nothing_twice_after_a_restart => ["TestJetStreamClusterNoDuplicateOnNodeRestart"],
     cluster acknowledged_from_another_server => ["TestJetStreamClusterQueueSubConsumer", "TestJetStreamClusterConsumerRedeliveredInfo"],
     cluster ephemeral_ones => ["TestJetStreamClusterEphemeralConsumersNotReplicated": "it has one copy in a stream with three", "TestJetStreamClusterEphemeralConsumerCleanup": "it goes once nobody listens", "TestJetStreamClusterEphemeralConsumerNoImmediateInterest": "it is made without a listener, and goes later", "server/jetstream_cluster_3_test.go::TestJetStreamClusterConsumerInactiveThreshold": "pull consumers go, too, durable ones included"],
+    cluster thresholds_of_inactivity => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterConsumerInactiveThreshold"],
 }
 
 /// Delivered messages and the floor of acknowledgements, without their times.
@@ -27,9 +29,12 @@ fn positions(info: &Value) -> [Value; 4] {
 }
 
 async fn their_state_survives_the_leader(cx: Cx) {
-    let mut cluster = cluster(&cx, 3).await;
+    let mut cluster = cluster(&cx, 5).await;
     let js = cluster.js(0).await;
-    js.stream("TEST", 3, json!({"subjects": ["foo", "bar"]})).await;
+    let made = js.stream("TEST", 3, json!({"subjects": ["foo", "bar"]})).await;
+    // The client's server has no replica, so all requests cross a route.
+    let is_outside = |at: &usize| *at != leader_of(&made) && !followers_of(&made).contains(at);
+    let js = cluster.js((0..5).find(is_outside).unwrap()).await;
     js.publish_many("foo", 10).await;
     js.consumer("TEST", "dlc", json!({})).await;
     let messages = js.fetch("TEST", "dlc", 5).await;
@@ -37,6 +42,7 @@ async fn their_state_survives_the_leader(cx: Cx) {
     assert_eq!(positions(&js.consumer_info("TEST", "dlc").await), [5, 5, 5, 5].map(Value::from));
     let old = js.consumer_leader("TEST", "dlc").await;
     cluster.stop(old).await;
+    cluster.leader().await;
     js.stream_leader_without("TEST", old).await;
     js.consumer_leader_without("TEST", "dlc", old).await;
     assert_eq!(positions(&js.consumer_info("TEST", "dlc").await), [5, 5, 5, 5].map(Value::from));
@@ -56,7 +62,9 @@ async fn pushes_go_on(cx: Cx) {
     // The listener stays when the consumer's leader goes.
     let scout = cluster.js(0).await;
     scout.stream("foo", 3, json!({})).await;
-    let made = scout.consumer("foo", "dlc", json!({"deliver_subject": "to"})).await;
+    let made = scout
+        .consumer("foo", "dlc", json!({"deliver_subject": "to", "ack_wait": 600 * SECOND}))
+        .await;
     assert_eq!(made["config"]["max_ack_pending"], 1000);
     let leader = leader_of(&made);
     let js = cluster.js(cluster.others(leader)[0]).await;
@@ -66,16 +74,21 @@ async fn pushes_go_on(cx: Cx) {
     }
     let messages = take(&mut sub, 11).await;
     assert_eq!(payloads(&messages), (0..11).map(|n| format!("MSG-{n}")).collect::<Vec<_>>());
-    js.ack_all(&messages).await;
+    // The others stay pending, and the next leader must not send them again.
+    js.ack(&messages[0]).await;
     let before = js
-        .await_answer("CONSUMER.INFO.foo.dlc", |info| info["ack_floor"]["stream_seq"] == 11)
+        .await_answer("CONSUMER.INFO.foo.dlc", |info| {
+            info["ack_floor"]["stream_seq"] == 1 && info["num_ack_pending"] == 10
+        })
         .await;
     cluster.stop(leader).await;
     js.stream_leader_without("foo", leader).await;
     js.consumer_leader_without("foo", "dlc", leader).await;
     let after = js.consumer_info("foo", "dlc").await;
     assert_eq!(positions(&after), positions(&before));
-    assert_eq!(after["config"], before["config"]);
+    for field in ["config", "created", "num_ack_pending", "num_redelivered", "num_pending"] {
+        assert_eq!(after[field], before[field], "{field}");
+    }
     for n in 11..21 {
         js.publish_at_last("foo", &format!("MSG-{n}")).await;
     }
@@ -84,7 +97,13 @@ async fn pushes_go_on(cx: Cx) {
 
     // A group's members share the messages, whichever server they are connected to.
     let group = json!({"deliver_subject": "group", "deliver_group": "g", "ack_policy": "none"});
+    cluster.leader().await;
     js.consumer("foo", "grouped", group).await;
+    // A subscriber outside the group neither starts the deliveries nor keeps them going.
+    let _outsider = js.subscribe("group").await;
+    let delivered =
+        async || js.consumer_info("foo", "grouped").await["delivered"]["stream_seq"].take();
+    never(Duration::from_millis(200), async || delivered().await != 0).await;
     let mut members = Vec::new();
     for at in cluster.running() {
         let js = cluster.js(at).await;
@@ -101,6 +120,12 @@ async fn pushes_go_on(cx: Cx) {
     }
     seen.sort_unstable();
     assert_eq!(seen, (1..=21).collect::<Vec<_>>());
+    for mut member in members {
+        member.unsubscribe().await.unwrap();
+    }
+    js.await_answer("CONSUMER.INFO.foo.grouped", |info| info["push_bound"].is_null()).await;
+    js.publish("foo", "unheard").await;
+    never(Duration::from_millis(200), async || delivered().await != 21).await;
 }
 
 async fn nothing_twice_after_a_restart(cx: Cx) {
@@ -180,4 +205,27 @@ async fn ephemeral_ones(cx: Cx) {
     }
     assert_eq!(js.consumer_info("foo", name).await["name"], name);
     eventually(ELECTION, async || names().await == json!(["stays"])).await;
+}
+
+async fn thresholds_of_inactivity(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let (_server, single) = alone(&cx).await;
+    let member = cluster.js(0).await;
+    for (js, replicas) in [(&single, 1), (&member, 1), (&member, 3)] {
+        js.stream("S", replicas, json!({})).await;
+        js.publish_many("S", 10).await;
+        js.consumer("S", "stays", json!({})).await;
+        for (name, mode) in [("push", json!({"deliver_subject": "nobody"})), ("pull", json!({}))] {
+            let brief = with(mode.clone(), json!({"inactive_threshold": 500 * MS}));
+            let ephemeral = with(brief.clone(), json!({"ack_policy": "explicit"}));
+            js.ask("CONSUMER.CREATE.S", json!({"stream_name": "S", "config": ephemeral})).await;
+            js.consumer("S", name, brief.clone()).await;
+            // This one gets its threshold by an update.
+            let later = format!("{name}-later");
+            js.consumer("S", &later, mode).await;
+            js.consumer("S", &later, brief).await;
+        }
+        js.await_answer("CONSUMER.NAMES.S", |names| names["consumers"] == json!(["stays"])).await;
+        js.ask("STREAM.DELETE.S", Value::Null).await;
+    }
 }

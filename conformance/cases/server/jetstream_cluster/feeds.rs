@@ -11,10 +11,11 @@ use super::replicas::{
     stream_led_by_first,
 };
 use crate::Cx;
+use crate::cases::server::cluster_loads::load::fill;
 use crate::kit::{PATIENCE, eventually, never};
 use async_nats::Subscriber;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -31,6 +32,7 @@ crate::cases! {
     cluster entries_behind_a_removal => ["TestJetStreamClusterPeerRemoveStreamConsumerDesync"],
     cluster a_truncated_message => ["TestJetStreamClusterMalformedEntrySetsWriteErr"],
     cluster an_unknown_operation_of_a_consumer => ["TestJetStreamClusterMalformedConsumerEntrySetsWriteErr"],
+    cluster a_purge_behind_the_snapshot => ["server/jetstream_cluster_2_test.go::TestJetStreamClusterSnapshotBeforePurgeAndCatchup"],
 }
 
 const COMPRESSED_MESSAGE: u8 = 14;
@@ -355,4 +357,33 @@ async fn an_unknown_operation_of_a_consumer(cx: Cx) {
     js.stream("S", 3, json!({})).await;
     let group = raft_group(&consumer_led_by_first(&js, "S", json!({})).await);
     stops_the_replica(&cluster, &group, 255, "stream=S&consumer=C").await;
+}
+
+async fn a_purge_behind_the_snapshot(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    stream_led_by_first(&js, "S", json!({})).await;
+    fill(&js, 1000, |_| "S".to_owned()).await;
+    replicas_hold(&cluster, "S", [1000, 1, 1000]).await;
+    cluster.stop(2).await;
+    fill(&js, 1000, |_| "S".to_owned()).await;
+    cluster.stop_all().await;
+    cluster.start(0).await;
+    cluster.start(1).await;
+    cluster.ready().await;
+    let (js, sys) = (cluster.js(0).await, cluster.sys(0).await);
+    hand_lead(&js, "S", 0).await;
+    js.ask("STREAM.PURGE.S", Value::Null).await;
+    fill(&js, 1000, |_| "S".to_owned()).await;
+
+    let mut parts = listen(&sys, "$JSC.R.>").await;
+    cluster.start(2).await;
+    replicas_hold(&cluster, "S", [1000, 2001, 3000]).await;
+    // What was purged comes as one gap, if at all, and not as a thousand parts.
+    while let Some(Some(part)) = parts.next().now_or_never() {
+        if part.payload.first().is_some_and(|op| [MESSAGE, GAP].contains(op)) {
+            let (first, count, _) = decoded(&part.payload);
+            assert!(first > 2000 || (first, count) == (1001, 1000), "{count} from {first}");
+        }
+    }
 }

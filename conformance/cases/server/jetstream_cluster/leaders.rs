@@ -1,7 +1,7 @@
 //! Who leads the cluster, a stream or a consumer; what is left without a leader.
 
 use super::cluster::{Cluster, ELECTION, cluster};
-use super::js::{Js, SECOND, followers_of, named, next, next_json};
+use super::js::{Js, SECOND, consumer, followers_of, named, next, next_json, stream};
 use crate::Cx;
 use crate::kit::eventually;
 use serde_json::{Value, json};
@@ -141,9 +141,15 @@ async fn without_a_majority(cx: Cx) {
     assert_eq!(followers_of(&info).len(), 1);
     js.publish_many("NO-Q", 10).await;
     js.consumer("NO-Q", "rr", json!({})).await;
-    for at in cluster.others(meta) {
-        cluster.kill(at);
-    }
+    // The stream loses its majority first, while the cluster still has one.
+    let other = cluster.holders("NO-Q").await.into_iter().find(|&at| at != meta).unwrap();
+    cluster.kill(other);
+    eventually(ELECTION, async || cluster.copy(meta, "NO-Q").await["cluster"]["leader"].is_null())
+        .await;
+    eventually(ELECTION, async || js.poll("CONSUMER.INFO.NO-Q.rr", Value::Null).await.is_none())
+        .await;
+    assert_eq!(cluster.leader().await, meta);
+    cluster.kill(cluster.others(meta)[0]);
     // Leaders give up when they have not heard of the others for long.
     eventually(ELECTION, async || cluster.meta(meta).await["leader"].is_null()).await;
     js.await_answer("STREAM.INFO.NO-Q", |info| info["cluster"]["leader"].is_null()).await;
@@ -162,6 +168,14 @@ async fn without_a_majority(cx: Cx) {
         let answer = js.try_ask(request, Value::Null).await;
         assert_eq!(answer["error"]["err_code"], 10008, "{request}: {answer}");
     }
-    let create = js.try_ask("STREAM.CREATE.more", super::js::stream("more", 1, json!({}))).await;
-    assert_eq!(create["error"]["err_code"], 10008);
+    let durable = json!({"stream_name": "NO-Q", "config": consumer("more", json!({}))});
+    for (subject, request) in [
+        ("STREAM.CREATE.more", stream("more", 1, json!({}))),
+        ("STREAM.UPDATE.NO-Q", stream("NO-Q", 2, json!({}))),
+        ("STREAM.MSG.DELETE.NO-Q", json!({"seq": 1})),
+        ("CONSUMER.DURABLE.CREATE.NO-Q.more", durable),
+    ] {
+        let answer = js.try_ask(subject, request).await;
+        assert_eq!(answer["error"]["err_code"], 10008, "{subject}: {answer}");
+    }
 }

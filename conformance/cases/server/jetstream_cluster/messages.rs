@@ -1,8 +1,11 @@
 //! What a stream with several copies takes, refuses and gives back.
 
 use super::cluster::{Cluster, ELECTION, cluster};
-use super::js::{Js, MS, named, next, stream, take, with};
+use super::js::{Js, MS, named, next, sequences, stream, take, with};
+use super::kinds::{KINDS, alone};
+use super::replicas::extent;
 use crate::Cx;
+use crate::cases::server::cluster_loads::load::fill;
 use crate::kit::eventually;
 use futures_util::future::join;
 use serde_json::{Value, json};
@@ -114,11 +117,15 @@ async fn expectations(cx: Cx) {
         [("Nats-Expected-Last-Subject-Sequence", "0"), ("Nats-Expected-Last-Sequence", "1")];
     assert_eq!(js.publish_with("foo.b", &fresh, "x").await["seq"], 2);
 
-    let delete = async |seq: u64| js.try_ask("STREAM.MSG.DELETE.TEST", json!({"seq": seq})).await;
-    assert_eq!(delete(0).await["error"]["description"], "no message found");
-    assert_eq!(delete(1).await["success"], true);
-    assert_eq!(delete(1).await["error"]["description"], "no message found");
-    assert_eq!(delete(3).await["error"]["description"], "stream store EOF");
+    js.stream("ONE", 1, json!({})).await;
+    js.publish_many("ONE", 2).await;
+    for subject in ["STREAM.MSG.DELETE.ONE", "STREAM.MSG.DELETE.TEST"] {
+        let delete = async |seq: u64| js.try_ask(subject, json!({"seq": seq})).await;
+        assert_eq!(delete(0).await["error"]["description"], "no message found");
+        assert_eq!(delete(1).await["success"], true);
+        assert_eq!(delete(1).await["error"]["description"], "no message found");
+        assert_eq!(delete(3).await["error"]["description"], "stream store EOF");
+    }
     let state = cluster.same("TEST", 3).await;
     assert_eq!((&state["messages"], &state["last_seq"]), (&json!(1), &json!(2)));
 }
@@ -160,89 +167,105 @@ async fn limits(cx: Cx) {
     js.holds("foo", 0).await;
     assert_eq!(js.publish("foo", "ROUND2").await, 6);
 
-    let mut per =
-        json!({"subjects": ["KV.*"], "discard_new_per_subject": true, "storage": "memory"});
-    for (field, value, missing) in [
-        ("discard", json!("new"), "discard new per subject requires discard new policy to be set"),
-        (
-            "max_msgs_per_subject",
-            json!(1),
-            "discard new per subject requires max msgs per subject > 0",
-        ),
-    ] {
-        let refused = js.try_ask("STREAM.CREATE.KV", stream("KV", 3, per.clone())).await;
-        assert_eq!(refused["error"]["description"], missing);
-        per[field] = value;
+    for (replicas, storage) in KINDS {
+        let mut per =
+            json!({"subjects": ["KV.*"], "discard_new_per_subject": true, "storage": storage});
+        for (field, value, missing) in [
+            (
+                "discard",
+                json!("new"),
+                "discard new per subject requires discard new policy to be set",
+            ),
+            (
+                "max_msgs_per_subject",
+                json!(1),
+                "discard new per subject requires max msgs per subject > 0",
+            ),
+        ] {
+            let refused = js.try_ask("STREAM.CREATE.KV", stream("KV", replicas, per.clone())).await;
+            assert_eq!(refused["error"]["description"], missing);
+            per[field] = value;
+        }
+        js.stream("KV", replicas, per).await;
+        js.publish("KV.foo", "1").await;
+        assert_eq!(error("KV.foo", "2").await, "maximum messages per subject exceeded");
+        js.publish("KV.bar", "1").await;
+        js.ask("STREAM.PURGE.KV", json!({"filter": "KV.foo"})).await;
+        assert_eq!(js.publish("KV.foo", "3").await, 3);
+        assert_eq!(cluster.same("KV", replicas.into()).await["messages"], 2);
+        js.ask("STREAM.DELETE.KV", Value::Null).await;
     }
-    js.stream("KV", 3, per).await;
-    js.publish("KV.foo", "1").await;
-    assert_eq!(error("KV.foo", "2").await, "maximum messages per subject exceeded");
-    js.publish("KV.bar", "1").await;
-    js.ask("STREAM.PURGE.KV", json!({"filter": "KV.foo"})).await;
-    assert_eq!(js.publish("KV.foo", "3").await, 3);
-    assert_eq!(cluster.same("KV", 3).await["messages"], 2);
 
-    js.stream("P", 3, json!({"subjects": ["kv.*.*"], "max_msgs_per_subject": 5})).await;
-    for _ in 0..20 {
-        js.publish("kv.myapp.username", "derek").await;
+    for (replicas, storage) in KINDS {
+        let config = json!({"subjects": ["kv.*.*"], "max_msgs_per_subject": 5, "storage": storage});
+        js.stream("P", replicas, config).await;
+        for _ in 0..20 {
+            js.publish("kv.myapp.username", "derek").await;
+        }
+        for _ in 0..20 {
+            js.publish("kv.myapp.password", "secret").await;
+        }
+        let purge = async |request: Value| js.ask("STREAM.PURGE.P", request).await["purged"].take();
+        assert_eq!(purge(json!({"filter": "kv.myapp.username", "keep": 1})).await, 4);
+        assert_eq!(purge(json!({"filter": "kv.myapp.password", "seq": 39})).await, 3);
+        let state = cluster.same("P", replicas.into()).await;
+        let number = |field: &str| state[field].as_u64().unwrap();
+        assert_eq!((number("messages"), number("first_seq"), number("last_seq")), (3, 20, 40));
+        let info = js.ask("STREAM.INFO.P", json!({"deleted_details": true})).await;
+        assert_eq!(info["state"]["deleted"], (21..39).collect::<Value>());
+        assert_eq!(js.info("P").await["state"]["deleted"], Value::Null);
+        assert_eq!(info["state"]["num_deleted"], 18);
+        js.consumer("P", "C", json!({"filter_subject": "kv.myapp.password"})).await;
+        assert_eq!(sequences(&js.fetch("P", "C", 2).await), [39, 40]);
+        js.ask("STREAM.DELETE.P", Value::Null).await;
     }
-    for _ in 0..20 {
-        js.publish("kv.myapp.password", "secret").await;
-    }
-    let purge = async |request: Value| js.ask("STREAM.PURGE.P", request).await["purged"].take();
-    assert_eq!(purge(json!({"filter": "kv.myapp.username", "keep": 1})).await, 4);
-    assert_eq!(purge(json!({"filter": "kv.myapp.password", "seq": 39})).await, 3);
-    let state = cluster.same("P", 3).await;
-    let number = |field: &str| state[field].as_u64().unwrap();
-    assert_eq!((number("messages"), number("first_seq"), number("last_seq")), (3, 20, 40));
-    let info = js.ask("STREAM.INFO.P", json!({"deleted_details": true})).await;
-    assert_eq!(info["state"]["deleted"], (21..39).collect::<Value>());
-    assert_eq!(js.info("P").await["state"]["deleted"], Value::Null);
 }
 
 async fn what_is_only_written(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    let audit =
-        json!({"subjects": ["foo"], "storage": "memory", "deny_delete": true, "deny_purge": true});
-    js.stream("AUDIT", 3, audit.clone()).await;
-    js.stream("AUDIT", 3, audit.clone()).await;
-    js.publish_many("foo", 10).await;
-    let code = async |subject: &str, request: Value| {
-        js.try_ask(subject, request).await["error"]["err_code"].as_u64().expect("an error")
-    };
-    code("STREAM.MSG.DELETE.AUDIT", json!({"seq": 1})).await;
-    code("STREAM.PURGE.AUDIT", Value::Null).await;
-    let open = with(audit, json!({"deny_delete": false, "deny_purge": false}));
-    code("STREAM.UPDATE.AUDIT", stream("AUDIT", 3, open)).await;
-    assert_eq!(cluster.same("AUDIT", 3).await["messages"], 10);
+    let (_server, single) = alone(&cx).await;
+    for (js, replicas) in [(single, 1), (cluster.js(0).await, 3)] {
+        let audit = json!({"subjects": ["foo"], "storage": "memory", "deny_delete": true, "deny_purge": true});
+        js.stream("AUDIT", replicas, audit.clone()).await;
+        js.stream("AUDIT", replicas, audit.clone()).await;
+        js.publish_many("foo", 10).await;
+        let code = async |subject: &str, request: Value| {
+            js.try_ask(subject, request).await["error"]["err_code"].as_u64().expect("an error")
+        };
+        code("STREAM.MSG.DELETE.AUDIT", json!({"seq": 1})).await;
+        code("STREAM.PURGE.AUDIT", Value::Null).await;
+        let open = with(audit, json!({"deny_delete": false, "deny_purge": false}));
+        code("STREAM.UPDATE.AUDIT", stream("AUDIT", replicas, open)).await;
+        assert_eq!(js.info("AUDIT").await["state"]["messages"], 10);
 
-    let sealed = json!({"storage": "memory", "sealed": true});
-    assert_eq!(code("STREAM.CREATE.S", stream("S", 3, sealed.clone())).await, 10052);
-    js.stream("S", 3, json!({"storage": "memory", "max_age": 60_000 * MS})).await;
-    js.publish_many("S", 100).await;
-    js.ask("STREAM.UPDATE.S", stream("S", 3, sealed)).await;
-    let config = js.info("S").await["config"].take();
-    for (field, value) in [
-        ("sealed", json!(true)),
-        ("max_age", json!(0)),
-        ("discard", json!("new")),
-        ("deny_delete", json!(true)),
-        ("deny_purge", json!(true)),
-        ("allow_rollup_hdrs", json!(false)),
-    ] {
-        assert_eq!(config[field], value, "{field}");
+        let sealed = json!({"storage": "memory", "sealed": true});
+        assert_eq!(code("STREAM.CREATE.S", stream("S", replicas, sealed.clone())).await, 10052);
+        js.stream("S", replicas, json!({"storage": "memory", "max_age": 60_000 * MS})).await;
+        js.publish_many("S", 100).await;
+        js.ask("STREAM.UPDATE.S", stream("S", replicas, sealed)).await;
+        let config = js.info("S").await["config"].take();
+        for (field, value) in [
+            ("sealed", json!(true)),
+            ("max_age", json!(0)),
+            ("discard", json!("new")),
+            ("deny_delete", json!(true)),
+            ("deny_purge", json!(true)),
+            ("allow_rollup_hdrs", json!(false)),
+        ] {
+            assert_eq!(config[field], value, "{field}");
+        }
+        code("STREAM.UPDATE.S", stream("S", replicas, json!({"storage": "memory"}))).await;
+        assert_eq!(js.publish_with("S", &[], "more").await["error"]["err_code"], 10109);
+        code("STREAM.MSG.DELETE.S", json!({"seq": 1})).await;
+        code("STREAM.PURGE.S", Value::Null).await;
+        assert_eq!(js.info("S").await["state"]["messages"], 100);
+        js.ask("STREAM.DELETE.S", Value::Null).await;
+
+        let refused = json!({"allow_rollup_hdrs": true, "deny_purge": true});
+        let answer = js.try_ask("STREAM.CREATE.R", stream("R", replicas, refused)).await;
+        assert_eq!(answer["error"]["description"], "roll-ups require the purge permission");
     }
-    code("STREAM.UPDATE.S", stream("S", 3, json!({"storage": "memory"}))).await;
-    assert_eq!(js.publish_with("S", &[], "more").await["error"]["err_code"], 10109);
-    code("STREAM.MSG.DELETE.S", json!({"seq": 1})).await;
-    code("STREAM.PURGE.S", Value::Null).await;
-    assert_eq!(js.info("S").await["state"]["messages"], 100);
-    js.ask("STREAM.DELETE.S", Value::Null).await;
-
-    let refused = json!({"allow_rollup_hdrs": true, "deny_purge": true});
-    let answer = js.try_ask("STREAM.CREATE.R", stream("R", 2, refused)).await;
-    assert_eq!(answer["error"]["description"], "roll-ups require the purge permission");
+    assert_eq!(cluster.same("AUDIT", 3).await["messages"], 10);
 }
 
 async fn roll_ups(cx: Cx) {
@@ -271,11 +294,36 @@ async fn roll_ups(cx: Cx) {
     js.publish_with("kv.name", &[("Nats-Rollup", "all")], "last").await;
     let state = cluster.same("KVW", 2).await;
     assert_eq!((&state["messages"], &state["first_seq"]), (&json!(1), &json!(7)));
+
+    // Among many subjects, each of which has lost messages to its limit.
+    js.ask("CONSUMER.DELETE.KVW.watcher", Value::Null).await;
+    fill(&js, 1000, |number| format!("kv.{}", number % 9)).await;
+    js.holds("KVW", 91).await;
+    js.publish_with("kv.4", &subject, "mean").await;
+    assert_eq!(
+        js.consumer("KVW", "late", json!({"filter_subject": "kv.4"})).await["num_pending"],
+        1
+    );
+    assert_eq!(extent(&cluster.same("KVW", 2).await), [82, 7, 1008]);
+    js.publish_with("kv.4", &[("Nats-Rollup", "all")], "mean").await;
+    assert_eq!(extent(&cluster.same("KVW", 2).await), [1, 1009, 1009]);
 }
 
 async fn direct_gets(cx: Cx) {
     let mut cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
+    js.stream("MEMORY", 3, json!({"storage": "memory", "allow_direct": true})).await;
+    js.publish("MEMORY", "kept").await;
+    cluster.same("MEMORY", 3).await;
+    for at in 0..3 {
+        let request = json!({"last_by_subj": "MEMORY"}).to_string();
+        let client = cluster.js(at).await.client;
+        let message = client.request("$JS.API.DIRECT.GET.MEMORY", request.into()).await.unwrap();
+        assert_eq!(message.payload, "kept");
+        assert_eq!(message.headers.unwrap().get("Nats-Sequence").unwrap().as_str(), "1");
+    }
+    js.ask("STREAM.DELETE.MEMORY", Value::Null).await;
+
     js.stream(
         "TEST",
         3,
@@ -327,33 +375,36 @@ async fn direct_gets(cx: Cx) {
 
 async fn republished(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    let config = json!({"subjects": ["foo", "bar"], "storage": "memory"});
-    js.stream("RP", 3, config.clone()).await;
-    let mut sub = cluster.js(1).await.subscribe("RP.>").await;
-    js.publish("foo", "before").await;
-    let copied = json!({"republish": {"src": ">", "dest": "RP.>"}});
-    js.ask("STREAM.UPDATE.RP", stream("RP", 3, with(config.clone(), copied))).await;
-    for _ in 0..10 {
-        js.publish("foo", "OK").await;
-        js.publish("bar", "OK").await;
+    let (_server, single) = alone(&cx).await;
+    let members = (cluster.js(0).await, cluster.js(1).await, 3);
+    for (js, listener, replicas) in [(single.clone(), single, 1), members] {
+        let config = json!({"subjects": ["foo", "bar"], "storage": "memory"});
+        js.stream("RP", replicas, config.clone()).await;
+        let mut sub = listener.subscribe("RP.>").await;
+        js.publish("foo", "before").await;
+        let copied = json!({"republish": {"src": ">", "dest": "RP.>"}});
+        js.ask("STREAM.UPDATE.RP", stream("RP", replicas, with(config.clone(), copied))).await;
+        for _ in 0..150 {
+            js.publish("foo", "OK").await;
+            js.publish("bar", "OK").await;
+        }
+        let mut last =
+            std::collections::HashMap::from([("RP.foo".to_owned(), 1), ("RP.bar".to_owned(), 0)]);
+        for (message, seq) in take(&mut sub, 300).await.into_iter().zip(2_u64..) {
+            let headers = message.headers.unwrap();
+            let header = |name: &str| headers.get(name).unwrap().as_str().to_owned();
+            assert_eq!(
+                (header("Nats-Stream"), header("Nats-Sequence")),
+                ("RP".to_owned(), seq.to_string())
+            );
+            let before = last.insert(message.subject.to_string(), seq).unwrap();
+            assert_eq!(header("Nats-Last-Sequence"), before.to_string());
+            let stored = js.ask("STREAM.MSG.GET.RP", json!({"seq": seq})).await;
+            assert_eq!(stored["message"]["time"], header("Nats-Time-Stamp"));
+        }
+        js.ask("STREAM.UPDATE.RP", stream("RP", replicas, config)).await;
+        js.publish("foo", "after").await;
+        js.client.publish("RP.end", "".into()).await.unwrap();
+        assert_eq!(next(&mut sub).await.subject.as_str(), "RP.end");
     }
-    let mut last =
-        std::collections::HashMap::from([("RP.foo".to_owned(), 1), ("RP.bar".to_owned(), 0)]);
-    for (message, seq) in take(&mut sub, 20).await.into_iter().zip(2_u64..) {
-        let headers = message.headers.unwrap();
-        let header = |name: &str| headers.get(name).unwrap().as_str().to_owned();
-        assert_eq!(
-            (header("Nats-Stream"), header("Nats-Sequence")),
-            ("RP".to_owned(), seq.to_string())
-        );
-        let before = last.insert(message.subject.to_string(), seq).unwrap();
-        assert_eq!(header("Nats-Last-Sequence"), before.to_string());
-        let stored = js.ask("STREAM.MSG.GET.RP", json!({"seq": seq})).await;
-        assert_eq!(stored["message"]["time"], header("Nats-Time-Stamp"));
-    }
-    js.ask("STREAM.UPDATE.RP", stream("RP", 3, config)).await;
-    js.publish("foo", "after").await;
-    js.client.publish("RP.end", "".into()).await.unwrap();
-    assert_eq!(next(&mut sub).await.subject.as_str(), "RP.end");
 }

@@ -17,6 +17,7 @@ mod feeds;
 pub(crate) mod filtered;
 mod internals;
 pub(crate) mod js;
+mod kinds;
 mod leaders;
 mod long_runs;
 mod lost_files;

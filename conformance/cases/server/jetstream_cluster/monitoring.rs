@@ -1,7 +1,7 @@
 //! What each server of a cluster tells about itself.
 
 use super::cluster::{ELECTION, SYS, cluster};
-use super::js::{followers_of, named};
+use super::js::{followers_of, named, sequences};
 use crate::Cx;
 use crate::kit::{eventually, free_port};
 use serde_json::{Value, json};
@@ -91,14 +91,21 @@ async fn consumers_of_followers(cx: Cx) {
     tell([0; 4]).await;
     let messages = js.fetch("TEST", "mc", 10).await;
     tell([10, 10, 0, 0]).await;
+    // The floor counts first deliveries until nothing is pending.
+    for message in &messages {
+        js.answer(message, "-NAK").await;
+    }
+    let messages = js.fetch("TEST", "mc", 10).await;
+    assert_eq!(sequences(&messages), Vec::from_iter(1..=10));
+    tell([20, 10, 0, 0]).await;
     // All but the seventh and the last.
     js.ack_all(&messages[..6]).await;
     js.ack_all(&messages[7..9]).await;
-    tell([10, 10, 6, 6]).await;
+    tell([20, 10, 6, 6]).await;
     js.ack(&messages[6]).await;
-    tell([10, 10, 9, 9]).await;
+    tell([20, 10, 9, 9]).await;
     js.ack(&messages[9]).await;
-    tell([10, 10, 10, 10]).await;
+    tell([20, 10, 20, 10]).await;
     // A request that finds nothing passes over messages for others.
     js.publish_many("foo.baz", 10).await;
     js.publish("foo.bar", "11").await;
@@ -166,7 +173,7 @@ async fn the_expected_size(cx: Cx) {
             urls("127.0.0.1")
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         assert_eq!(server.json("/jsz").await["meta_cluster"]["cluster_size"], 3 * clusters);
     }
 }

@@ -3,8 +3,9 @@
 use super::cluster::{Cluster, ELECTION, cluster};
 use super::js::{followers_of, is_current, leader_of, named, next_json};
 use crate::Cx;
-use crate::kit::eventually;
+use crate::kit::{eventually, never};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 crate::cases! {
     "server/jetstream_cluster_1_test.go",
@@ -86,7 +87,15 @@ async fn nobody_can_take_its_place(cx: Cx) {
         let answer = js.try_ask(&format!("STREAM.PEER.{how}.TEST"), request).await;
         assert_eq!(answer["error"]["err_code"], 10075, "{how}: {answer}");
     }
-    assert_eq!(members(&js.info("TEST").await), [0, 1, 2]);
+    // Nor does the next meta leader find a removal to carry out.
+    let old = cluster.leader().await;
+    cluster.sys(old).await.ask("META.LEADER.STEPDOWN", Value::Null).await;
+    eventually(ELECTION, async || cluster.leader().await != old).await;
+    never(Duration::from_millis(500), async || {
+        let info = js.info("TEST").await;
+        members(&info) != [0, 1, 2] || !info["cluster"]["desired"].is_null()
+    })
+    .await;
     js.publish("TEST", "OK").await;
     assert_eq!(cluster.same("TEST", 3).await["messages"], 1);
 }

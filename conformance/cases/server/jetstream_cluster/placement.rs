@@ -44,6 +44,16 @@ async fn by_tags(cx: Cx) {
     }
     let empty = js.stream("E", 1, json!({"placement": {}})).await;
     assert_eq!(empty["config"]["placement"], Value::Null);
+    for (placement, kept) in
+        [(json!({"cluster": "C"}), json!({"cluster": "C"})), (json!({}), Value::Null)]
+    {
+        let updated =
+            js.ask("STREAM.UPDATE.E", stream("E", 1, json!({"placement": placement}))).await;
+        assert_eq!(updated["config"]["placement"], kept);
+    }
+    js.stream("full", 3, json!({})).await;
+    let stuck = js.try_ask("STREAM.UPDATE.full", stream("full", 3, placed(&["!server:S-1"]))).await;
+    assert_eq!(stuck["error"]["description"], format!("{none}, tags excluded ['server:S-1']"));
 
     // A stream moves away from a server that its tags exclude.
     let made = js.stream("moves", 2, json!({})).await;
@@ -71,12 +81,16 @@ async fn by_tags(cx: Cx) {
         true
     })
     .await;
+    js.stream("grows", 2, json!({})).await;
+    let grow = async || js.try_ask("STREAM.UPDATE.grows", stream("grows", 3, json!({}))).await;
+    assert_eq!(grow().await["error"]["description"], format!("{none}, exclude tag set"));
     cluster.configure(1, "'!jetstream'", "'only-S-1'");
     cluster.reload(1).await;
     eventually(ELECTION, async || {
         js.try_ask("STREAM.CREATE.X", stream("X", 3, json!({}))).await["error"].is_null()
     })
     .await;
+    assert_eq!(grow().await["config"]["num_replicas"], 3);
 }
 
 async fn by_room(cx: Cx) {

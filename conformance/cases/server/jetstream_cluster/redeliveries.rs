@@ -2,6 +2,7 @@
 
 use super::cluster::cluster;
 use super::js::{MS, SECOND, consumer, next, sequences, take};
+use super::kinds::alone;
 use crate::Cx;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -82,93 +83,104 @@ async fn lost_ones(cx: Cx) {
     js.await_answer("CONSUMER.INFO.TRIES.d", |info| info["num_ack_pending"] == 0).await;
 
     // Only the last message is kept; the others are acknowledged when they are gone.
-    js.stream("ONE", 3, json!({"max_msgs": 1})).await;
-    js.consumer("ONE", "d", json!({})).await;
-    let mut messages = Vec::new();
-    for seq in 1..=10 {
-        assert_eq!(js.publish("ONE", "x").await, seq);
-        messages.extend(js.fetch("ONE", "d", 1).await);
+    let (_server, single) = alone(&cx).await;
+    for (js, replicas) in [(single, 1), (js, 3)] {
+        js.stream("ONE", replicas, json!({"max_msgs": 1})).await;
+        js.consumer("ONE", "d", json!({})).await;
+        let mut messages = Vec::new();
+        for seq in 1..=10 {
+            assert_eq!(js.publish("ONE", "x").await, seq);
+            messages.extend(js.fetch("ONE", "d", 1).await);
+        }
+        assert_eq!(sequences(&messages), (1..=10).collect::<Vec<_>>());
+        let floor = async |pending: u64, seq: u64| {
+            js.await_answer("CONSUMER.INFO.ONE.d", |info| {
+                info["num_ack_pending"] == pending
+                    && info["ack_floor"]["stream_seq"] == seq
+                    && info["ack_floor"]["consumer_seq"] == seq
+            })
+            .await;
+        };
+        floor(1, 9).await;
+        js.ack_all(&messages).await;
+        floor(0, 10).await;
     }
-    assert_eq!(sequences(&messages), (1..=10).collect::<Vec<_>>());
-    let floor = async |pending: u64, seq: u64| {
-        js.await_answer("CONSUMER.INFO.ONE.d", |info| {
-            info["num_ack_pending"] == pending
-                && info["ack_floor"]["stream_seq"] == seq
-                && info["ack_floor"]["consumer_seq"] == seq
-        })
-        .await;
-    };
-    floor(1, 9).await;
-    js.ack_all(&messages).await;
-    floor(0, 10).await;
 }
 
 async fn changed_consumers(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    js.stream("TEST", 2, json!({"subjects": ["foo", "bar"]})).await;
-    js.publish_many("foo", 100).await;
-    let config = json!({"deliver_subject": "d.foo", "filter_subject": "foo", "ack_wait": 60 * SECOND,
+    let (_server, single) = alone(&cx).await;
+    for (js, replicas) in [(single, 1), (cluster.js(0).await, 2)] {
+        js.stream("TEST", replicas, json!({"subjects": ["foo", "bar"]})).await;
+        js.publish_many("foo", 100).await;
+        let config = json!({"deliver_subject": "d.foo", "filter_subject": "foo", "ack_wait": 60 * SECOND,
         "max_deliver": 5, "max_ack_pending": 50, "description": "first"});
-    js.consumer("TEST", "dlc", config.clone()).await;
-    let change = async |field: &str, value: Value| {
-        let mut config = js.consumer_info("TEST", "dlc").await["config"].take();
-        config[field] = value;
-        js.try_ask(
-            "CONSUMER.DURABLE.CREATE.TEST.dlc",
-            json!({"stream_name": "TEST", "config": config}),
-        )
-        .await
-    };
-    let mut sub = js.subscribe("d.bar").await;
-    for (field, value) in [("deliver_subject", json!("d.bar")), ("description", json!("second"))] {
-        assert_eq!(change(field, value.clone()).await["config"][field], value);
-    }
-    let first = take(&mut sub, 50).await;
-    assert!(change("max_ack_pending", json!(75)).await["error"].is_null());
-    let mut messages = take(&mut sub, 25).await;
-    js.ack_all(&first[10..]).await;
-    messages.extend(take(&mut sub, 25).await);
-    js.ack_all(&messages).await;
-    // Ten are left, which come again sooner.
-    assert!(change("ack_wait", json!(200 * MS)).await["error"].is_null());
-    take(&mut sub, 10).await;
-    for (field, value) in [
-        ("deliver_policy", json!("last")),
-        ("opt_start_seq", json!(22)),
-        ("ack_policy", json!("all")),
-        ("replay_policy", json!("original")),
-        ("idle_heartbeat", json!(SECOND)),
-        ("flow_control", json!(true)),
-    ] {
-        assert!(change(field, value).await["error"]["err_code"].is_u64(), "{field}");
-    }
+        js.consumer("TEST", "dlc", config.clone()).await;
+        let change = async |field: &str, value: Value| {
+            let mut config = js.consumer_info("TEST", "dlc").await["config"].take();
+            config[field] = value;
+            js.try_ask(
+                "CONSUMER.DURABLE.CREATE.TEST.dlc",
+                json!({"stream_name": "TEST", "config": config}),
+            )
+            .await
+        };
+        let mut sub = js.subscribe("d.bar").await;
+        for (field, value) in
+            [("deliver_subject", json!("d.bar")), ("description", json!("second"))]
+        {
+            assert_eq!(change(field, value.clone()).await["config"][field], value);
+        }
+        let first = take(&mut sub, 50).await;
+        assert!(change("max_ack_pending", json!(75)).await["error"].is_null());
+        let mut messages = take(&mut sub, 25).await;
+        js.ack_all(&first[10..]).await;
+        messages.extend(take(&mut sub, 25).await);
+        js.ack_all(&messages).await;
+        // Ten are left, which come again sooner.
+        assert!(change("ack_wait", json!(200 * MS)).await["error"].is_null());
+        take(&mut sub, 10).await;
+        for rate in [8192, 0] {
+            assert!(change("rate_limit_bps", json!(rate)).await["error"].is_null(), "{rate}");
+        }
+        for (field, value) in [
+            ("deliver_policy", json!("last")),
+            ("opt_start_seq", json!(22)),
+            ("opt_start_time", json!("2026-01-01T00:00:00Z")),
+            ("ack_policy", json!("all")),
+            ("replay_policy", json!("original")),
+            ("idle_heartbeat", json!(SECOND)),
+            ("flow_control", json!(true)),
+        ] {
+            assert!(change(field, value).await["error"]["err_code"].is_u64(), "{field}");
+        }
 
-    js.consumer(
-        "TEST",
-        "ard",
-        json!({"filter_subject": "bar", "max_deliver": 2, "max_waiting": 10}),
-    )
-    .await;
-    for tries in [2, 3] {
         js.consumer(
             "TEST",
             "ard",
-            json!({"filter_subject": "bar", "max_deliver": tries, "max_waiting": 10}),
+            json!({"filter_subject": "bar", "max_deliver": 2, "max_waiting": 10}),
         )
         .await;
-        js.publish("bar", "Hello").await;
-        for _ in 0..tries {
-            let messages = js.fetch("TEST", "ard", 1).await;
-            js.answer(&messages[0], "-NAK").await;
+        for tries in [2, 3] {
+            js.consumer(
+                "TEST",
+                "ard",
+                json!({"filter_subject": "bar", "max_deliver": tries, "max_waiting": 10}),
+            )
+            .await;
+            js.publish("bar", "Hello").await;
+            for _ in 0..tries {
+                let messages = js.fetch("TEST", "ard", 1).await;
+                js.answer(&messages[0], "-NAK").await;
+            }
+            assert!(js.pull("TEST", "ard", json!({"expires": 200 * MS})).await.is_empty());
         }
-        assert!(js.pull("TEST", "ard", json!({"expires": 200 * MS})).await.is_empty());
+        let waiting =
+            consumer("ard", json!({"filter_subject": "bar", "max_deliver": 3, "max_waiting": 1}));
+        let request = json!({"stream_name": "TEST", "config": waiting});
+        let refused = js.try_ask("CONSUMER.DURABLE.CREATE.TEST.ard", request).await;
+        assert_eq!(refused["error"]["description"], "max waiting can not be updated");
     }
-    let waiting =
-        consumer("ard", json!({"filter_subject": "bar", "max_deliver": 3, "max_waiting": 1}));
-    let request = json!({"stream_name": "TEST", "config": waiting});
-    let refused = js.try_ask("CONSUMER.DURABLE.CREATE.TEST.ard", request).await;
-    assert_eq!(refused["error"]["description"], "max waiting can not be updated");
 }
 
 async fn new_messages_only(cx: Cx) {
@@ -211,24 +223,50 @@ async fn new_messages_only(cx: Cx) {
 
 async fn from_a_sequence(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    js.stream("TEST", 3, json!({"subjects": ["foo.*"]})).await;
-    let begin = async |seq: u64| {
-        let config = json!({"deliver_policy": "by_start_sequence", "opt_start_seq": seq, "ack_policy": "explicit"});
-        js.ask("CONSUMER.CREATE.TEST", json!({"stream_name": "TEST", "config": config})).await
-    };
-    // A sequence that is still to come is kept, one that is gone is not.
-    assert_eq!(begin(20).await["delivered"]["stream_seq"], 19);
-    js.ask("STREAM.PURGE.TEST", json!({"seq": 10})).await;
-    assert_eq!(cluster.same("TEST", 3).await["first_seq"], 10);
-    assert_eq!(begin(20).await["delivered"]["stream_seq"], 19);
-    assert_eq!(begin(5).await["delivered"]["stream_seq"], 9);
-    for n in 10..20 {
-        assert_eq!(js.publish(&format!("foo.{n}"), "x").await, n);
+    let (_server, single) = alone(&cx).await;
+    for (js, replicas) in [(single, 1), (cluster.js(0).await, 3)] {
+        js.stream("TEST", replicas, json!({"subjects": ["foo.*"]})).await;
+        let begin = async |seq: u64| {
+            let config = json!({"deliver_policy": "by_start_sequence", "opt_start_seq": seq, "ack_policy": "explicit"});
+            js.ask("CONSUMER.CREATE.TEST", json!({"stream_name": "TEST", "config": config})).await
+        };
+        // A sequence that is still to come is kept, one that is gone is not.
+        assert_eq!(begin(20).await["delivered"]["stream_seq"], 19);
+        js.ask("STREAM.PURGE.TEST", json!({"seq": 10})).await;
+        if replicas > 1 {
+            assert_eq!(cluster.same("TEST", 3).await["first_seq"], 10);
+        }
+        assert_eq!(begin(20).await["delivered"]["stream_seq"], 19);
+        assert_eq!(begin(5).await["delivered"]["stream_seq"], 9);
+        for n in 10..20 {
+            assert_eq!(js.publish(&format!("foo.{n}"), "x").await, n);
+        }
+        let made = begin(15).await;
+        let messages = js.fetch("TEST", made["name"].as_str().unwrap(), 5).await;
+        assert_eq!(sequences(&messages), [15, 16, 17, 18, 19]);
+        let message = js.ask("STREAM.MSG.GET.TEST", json!({"last_by_subj": "foo.15"})).await;
+        assert_eq!(message["message"]["seq"], 15);
+
+        let mut pushed = js.subscribe("to").await;
+        for (name, to) in [("pull", Value::Null), ("push", json!("to"))] {
+            let config = json!({"deliver_policy": "by_start_sequence", "opt_start_seq": 15, "deliver_subject": to});
+            js.consumer("TEST", name, config).await;
+        }
+        assert_eq!(sequences(&js.fetch("TEST", "pull", 1).await), [15]);
+        assert_eq!(sequences(&take(&mut pushed, 1).await), [15]);
+
+        // With a filter, the first message is looked up by its subject.
+        let mut filtered = js.subscribe("filtered").await;
+        for (name, to) in [("pull-some", Value::Null), ("push-some", json!("filtered"))] {
+            let config = json!({
+                "deliver_policy": "by_start_sequence", "opt_start_seq": 15, "deliver_subject": to,
+                "filter_subject": "foo.*",
+            });
+            js.consumer("TEST", name, config).await;
+        }
+        assert_eq!(sequences(&js.fetch("TEST", "pull-some", 1).await), [15]);
+        assert_eq!(sequences(&take(&mut filtered, 1).await), [15]);
+        let stored = js.ask("STREAM.MSG.GET.TEST", json!({"seq": 15})).await;
+        assert_eq!(stored["message"]["subject"], "foo.15");
     }
-    let made = begin(15).await;
-    let messages = js.fetch("TEST", made["name"].as_str().unwrap(), 5).await;
-    assert_eq!(sequences(&messages), [15, 16, 17, 18, 19]);
-    let message = js.ask("STREAM.MSG.GET.TEST", json!({"last_by_subj": "foo.15"})).await;
-    assert_eq!(message["message"]["seq"], 15);
 }

@@ -62,16 +62,30 @@ async fn only_whole_batches_are_applied(cx: Cx) {
         (&[first, second, third, ("b", 1, false), ("b", 2, false)], "a1 a2 a3"),
     ];
     let index = async |field: &str| raft_state(&cluster, 0, &group).await[field].as_u64().unwrap();
-    for (last_seq, part) in (0..).zip(stories.iter().flat_map(|(parts, _)| *parts)) {
+    let mut entries: Vec<Vec<u8>> = Vec::new();
+    for is_compressed in [false, true] {
+        for part in stories.iter().flat_map(|(parts, _)| *parts) {
+            let mut entry = log_entry(entries.len() as u64, *part);
+            if is_compressed {
+                // Operation 14 holds the message as a block of S2: its length, then one literal.
+                let operation = if part.0.is_empty() { 0 } else { 4 + part.0.len() };
+                let message = entry.split_off(operation + 1);
+                let len = message.len() as u8;
+                entry[operation] = 14;
+                entry.extend([len, (len - 1) << 2]);
+                entry.extend(message);
+            }
+            entries.push(entry);
+        }
+    }
+    for entry in entries {
         let before = index("pindex").await;
-        sys.client
-            .publish(format!("$NRG.P.{group}"), log_entry(last_seq, *part).into())
-            .await
-            .unwrap();
+        sys.client.publish(format!("$NRG.P.{group}"), entry.into()).await.unwrap();
         eventually(ELECTION, async || index("committed").await > before).await;
     }
     eventually(ELECTION, async || index("applied").await + 2 == index("committed").await).await;
     let mut expected: Vec<_> = stories.iter().flat_map(|(_, stored)| stored.split(' ')).collect();
+    expected.extend_from_within(..);
     for at in [1, 2, 0] {
         let stored = read_replica(&js, "S", at).await;
         assert_eq!(Vec::from_iter(stored.iter().map(|copy| &copy.payload)), expected);

@@ -2,6 +2,7 @@
 
 use super::cluster::{ELECTION, cluster};
 use super::js::{Js, SECOND, next_json, with};
+use super::kinds::alone;
 use super::replica_batches::send_atomic;
 use super::replicas::{extent, hand_lead, replicas_hold, stored_copy, stream_led_by_first};
 use crate::Cx;
@@ -77,8 +78,8 @@ async fn send_each_way(js: &Js, subject: &str, headers: &[(&str, &str)]) -> [Val
 
 async fn transformed_subjects(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    for replicas in [1, 3] {
+    let (_server, single) = alone(&cx).await;
+    for (js, replicas) in [(single, 1), (cluster.js(0).await, 3)] {
         let [once, from, to] = &["once", "from", "to"].map(|name| format!("{name}{replicas}"));
         let config = |src: &str, dest: &str| json!({"subject_transform": {"src": src, "dest": dest}, "allow_atomic": true, "allow_batched": true});
         js.stream(once, replicas, config(">", "stored.>")).await;
@@ -191,7 +192,11 @@ async fn markers_and_times_to_live(cx: Cx) {
     }
     join_all(streams.iter().map(async |(name, ttl, count)| {
         for marker in [count + 1, 2 * count + 2] {
-            for _ in 0..*count {
+            for n in 0..*count {
+                // The messages that the limit leaves expire one by one at first, then together.
+                if n > 0 && (n < 4 || marker == *count + 1) {
+                    tokio::time::sleep(std::time::Duration::from_millis(400)).await;
+                }
                 js.publish_with(name, &[("Nats-TTL", "1s")], "").await;
             }
             if let Some(stored) = stored_copy(&js, name, marker - 1).await {

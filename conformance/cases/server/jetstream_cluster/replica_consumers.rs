@@ -45,7 +45,7 @@ async fn stands_at(js: &Js, consumer: &str, [delivered, floor, pending, left]: [
 
 async fn floors_under_each_leader(cx: Cx) {
     crate::exercises!("field_statements", "F12");
-    let cluster = cluster(&cx, 3).await;
+    let mut cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     let mut exceeded = js.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>").await;
     js.stream("S", 3, json!({})).await;
@@ -74,6 +74,17 @@ async fn floors_under_each_leader(cx: Cx) {
         }
     }
     assert!(exceeded.next().now_or_never().is_none(), "a new leader repeats an advisory");
+
+    // The same comes back from the disks.
+    let js = restart_with_snapshots(&mut cluster).await;
+    stands_at(&js, "S.one", [10, 0, 0, 40]).await;
+    for (name, numbers) in [("S.C", [41, 40, 1, 9]), ("S.file", [10, 0, 0, 40])] {
+        for at in 0..3 {
+            hand_lead(&js, name, at).await;
+            stands_at(&js, name, numbers).await;
+        }
+    }
+    assert!(exceeded.next().now_or_never().is_none(), "a restart repeats an advisory");
 }
 
 async fn inactivity(cx: Cx) {

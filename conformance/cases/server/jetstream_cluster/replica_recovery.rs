@@ -8,6 +8,7 @@ use super::replicas::{
 };
 use super::scaling::scale;
 use crate::Cx;
+use crate::cases::server::cluster_loads::load::fill;
 use crate::kit::{eventually, never};
 use futures_util::future::join_all;
 use futures_util::join;
@@ -19,11 +20,12 @@ crate::cases! {
     "server/jetstream_cluster_3_test.go",
     cluster purges_are_replayed_once => ["TestJetStreamClusterPurgeExReplayAfterRestart"],
     cluster duplicates_after_a_catch_up => ["TestJetStreamClusterStreamFailTracking", "TestJetStreamClusterStreamFailTrackingSnapshots", "server/jetstream_cluster_2_test.go::TestJetStreamClusterMaxOutstandingCatchup"],
-    cluster limits_during_a_catch_up => ["TestJetStreamClusterFirstSeqMismatch": "a replica catches up behind expired messages, and logs no error", "server/jetstream_cluster_2_test.go::TestJetStreamClusterStreamResetOnExpirationDuringPeerDownAndRestartWithLeaderChange": "it keeps the sequences of the emptied stream over two restarts, and as the leader", "server/jetstream_cluster_2_test.go::TestJetStreamClusterMessageTTLCatchup": "fetched messages expire by their own time to live", "server/jetstream_cluster_4_test.go::TestJetStreamClusterSDMMaxAgeOnRecover": "a message that expires while no server runs is kept until a leader marks its end"],
+    cluster limits_during_a_catch_up => ["server/jetstream_cluster_2_test.go::TestJetStreamClusterStreamResetOnExpirationDuringPeerDownAndRestartWithLeaderChange": "it keeps the sequences of the emptied stream over two restarts, and as the leader", "server/jetstream_cluster_2_test.go::TestJetStreamClusterMessageTTLCatchup": "fetched messages expire by their own time to live"],
     cluster a_snapshot_without_its_messages => ["server/jetstream_cluster_4_test.go::TestJetStreamClusterDesyncAfterRestartReplacesLeaderSnapshot", "server/jetstream_cluster_1_test.go::TestJetStreamClusterSnapshotStreamAssetOnShutdown", "TestJetStreamClusterBinaryStreamSnapshotCapability"],
     cluster replicas_in_memory => ["TestJetStreamClusterMemLeaderRestart", "server/jetstream_cluster_2_test.go::TestJetStreamClusterMemoryConsumerCompactVsSnapshot"],
     cluster direct_gets_are_not_stale => ["TestJetStreamClusterStaleDirectGetOnRestart"],
     cluster interest_streams_on_emptied_disks => ["TestJetStreamClusterStreamResetPreacks", "TestJetStreamClusterInterestBasedStreamAndConsumerSnapshots", "server/jetstream_cluster_4_test.go::TestJetStreamClusterStreamLastSequenceResetAfterStorageWipe"],
+    cluster a_replica_alone_lets_nothing_expire => ["server/jetstream_cluster_4_test.go::TestJetStreamClusterSDMMaxAgeOnRecover"],
     not_applicable "TestJetStreamClusterCurrentVsHealth" => "logs fields of a Go struct while it publishes, and asserts nothing about them",
 }
 
@@ -202,11 +204,11 @@ async fn replicas_in_memory(cx: Cx) {
     let js = cluster.js(1).await;
     stream_led_by_first(&js, "S", json!({"storage": "memory"})).await;
     consumer_led_by_first(&js, "S", json!({})).await;
-    js.publish_many("S", 1201).await;
+    fill(&js, 10_000, |_| "S".to_owned()).await;
     cluster.stop(0).await;
     js.stream_leader_without("S", 0).await;
     js.consumer_leader_without("S", "C", 0).await;
-    js.holds("S", 1201).await;
+    js.holds("S", 10_000).await;
     // One entry each, so that the consumer's log is compacted.
     for _ in 0..12 {
         for message in js.fetch("S", "C", 100).await {
@@ -214,7 +216,7 @@ async fn replicas_in_memory(cx: Cx) {
         }
     }
     cluster.start(0).await;
-    replicas_hold(&cluster, "S", [1201, 1, 1201]).await;
+    replicas_hold(&cluster, "S", [10_000, 1, 10_000]).await;
     js.stream_leader("S").await;
     js.consumer_leader("S", "C").await;
     assert_eq!(hand_lead(&js, "S.C", 0).await["ack_floor"]["stream_seq"], 1200);
@@ -273,4 +275,25 @@ async fn interest_streams_on_emptied_disks(cx: Cx) {
             assert_eq!(extent(&hand_lead(&js, name, at).await["state"]), wanted);
         }
     }
+}
+
+/// The removal has to go through the log, since a marker takes the message's place.
+async fn a_replica_alone_lets_nothing_expire(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    let config = json!({"max_age": 5 * SECOND, "subject_delete_marker_ttl": 3600 * SECOND});
+    stream_led_by_first(&js, "S", config).await;
+    js.publish("S", "").await;
+    let expiry = tokio::time::Instant::now() + Duration::from_millis(5100);
+    replicas_hold(&cluster, "S", [1, 1, 1]).await;
+    cluster.stop_all().await;
+    tokio::time::sleep_until(expiry).await;
+    cluster.start(2).await;
+    replicas_hold(&cluster, "S", [1, 1, 1]).await;
+    never(Duration::from_secs(1), async || {
+        extent(&cluster.copy(2, "S").await["state"]) != [1, 1, 1]
+    })
+    .await;
+    cluster.start_all().await;
+    replicas_hold(&cluster, "S", [1, 2, 2]).await;
 }

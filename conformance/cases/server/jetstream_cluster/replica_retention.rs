@@ -174,7 +174,7 @@ async fn purged_copies_stay_empty(cx: Cx) {
 }
 
 async fn gaps_in_mirrors(cx: Cx) {
-    for (ranges, next) in [(true, 100_000_000), (false, 10_000)] {
+    for (ranges, next) in [(true, 100_000_000), (false, 50_000)] {
         let flags = format!("feature_flags {{ js_raft_delete_range: {ranges} }}");
         let mut cluster = cluster_with(&cx, 3, "", &flags).await;
         let js = cluster.js(0).await;

@@ -40,7 +40,14 @@ pub(crate) async fn hand_lead(js: &Js, asset: &str, to: usize) -> Value {
 
 /// A message of the leader.
 pub(crate) async fn stored_copy(js: &Js, stream: &str, seq: u64) -> Option<StoredCopy> {
-    let answer = js.try_ask(&format!("STREAM.MSG.GET.{stream}"), json!({"seq": seq})).await;
+    const TEMPORARILY_UNAVAILABLE: u64 = 10008;
+    let mut answer = Value::Null;
+    // A follower that has not heard of a new leader yet may answer first. That is no missing message.
+    eventually(ELECTION, async || {
+        answer = js.try_ask(&format!("STREAM.MSG.GET.{stream}"), json!({"seq": seq})).await;
+        answer["error"]["err_code"] != TEMPORARILY_UNAVAILABLE
+    })
+    .await;
     let field = |name: &str| answer["message"][name].as_str();
     let text = |name| {
         let bytes = BASE64.decode(field(name).unwrap_or_default().as_bytes()).unwrap();

@@ -79,11 +79,11 @@ async fn interest_by_subject(cx: Cx) {
     js.holds("TEST", 1).await;
     read("d1", 1).await;
     js.holds("TEST", 0).await;
-    js.publish_many("foo", 300).await;
-    js.publish_many("bar", 300).await;
-    js.holds("TEST", 600).await;
-    read("d1", 300).await;
-    read("d2", 290).await;
+    js.publish_many("foo", 1000).await;
+    js.publish_many("bar", 1000).await;
+    js.holds("TEST", 2000).await;
+    read("d1", 1000).await;
+    read("d2", 990).await;
     js.holds("TEST", 10).await;
     js.publish_many("foo", 10).await;
     js.ask("CONSUMER.DELETE.TEST.d1", Value::Null).await;
@@ -143,8 +143,8 @@ async fn work_queues(cx: Cx) {
 async fn copies_take_part(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
-    for (origin, retention) in [("WQ", "workqueue"), ("IP", "interest")] {
-        js.stream(origin, 2, json!({"retention": retention})).await;
+    for (origin, replicas, retention) in [("WQ", 2, "workqueue"), ("IP", 3, "interest")] {
+        js.stream(origin, replicas, json!({"retention": retention})).await;
         let (mirror, source) = (format!("M-{origin}"), format!("S-{origin}"));
         js.stream(&mirror, 2, json!({"mirror": {"name": origin}})).await;
         js.stream(&source, 2, json!({"sources": [{"name": origin}]})).await;

@@ -1,10 +1,11 @@
 //! A cluster in use while its servers restart, one after the other.
 
-use super::cluster::cluster;
+use super::cluster::cluster_with;
 use super::js::{Js, MS, SECOND, payloads};
 use crate::Cx;
 use async_nats::header::HeaderMap;
 use futures_util::join;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -66,7 +67,8 @@ async fn read(js: &Js, published: &Cell<Option<u64>>) {
 }
 
 async fn restarts_under_load(cx: Cx) {
-    let mut cluster = cluster(&cx, 3).await;
+    let slow = "lame_duck_duration: 30s\nlame_duck_grace_period: 1s";
+    let mut cluster = cluster_with(&cx, 3, "", slow).await;
     let (writer, reader) = (cluster.js(0).await, cluster.js(1).await);
     writer.stream("WORK", 3, json!({"subjects": ["foo.>"], "retention": "workqueue"})).await;
     writer.consumer("WORK", "d", json!({"ack_wait": 5 * SECOND})).await;
@@ -77,6 +79,11 @@ async fn restarts_under_load(cx: Cx) {
             reader.consumer_leader("WORK", "d").await;
         }
         for at in 0..3 {
+            // The clients' servers go as lame ducks, which serve on for a while without leading.
+            if at < 2 {
+                cluster.server(at).signal(Signal::USR2);
+                cluster.server(at).log_line("Server Exiting").await;
+            }
             cluster.stop(at).await;
             cluster.start(at).await;
             cluster.ready().await;

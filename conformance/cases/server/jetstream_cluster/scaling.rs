@@ -1,7 +1,8 @@
 //! More and fewer copies of streams and consumers.
 
 use super::cluster::{ELECTION, cluster};
-use super::js::{Js, consumer, followers_of, is_current, leader_of, stream, take};
+use super::js::{Js, SECOND, consumer, followers_of, is_current, leader_of, stream, take};
+use super::meddling::consumer_copy;
 use crate::Cx;
 use crate::kit::eventually;
 use serde_json::{Value, json};
@@ -36,18 +37,24 @@ async fn streams(cx: Cx) {
     let js = cluster.js(0).await;
     let config = json!({"subjects": ["foo"]});
     let home = leader_of(&js.stream("TEST", 1, config.clone()).await);
-    js.publish_many("foo", 299).await;
-    js.publish("foo", "").await;
+    for _ in 0..10 {
+        js.publish("foo", "").await;
+        js.publish_many("foo", 99).await;
+    }
     js.consumer("TEST", "own", json!({"num_replicas": 1})).await;
     js.consumer("TEST", "inherits", json!({})).await;
+    let ephemeral =
+        json!({"name": "brief", "ack_policy": "explicit", "inactive_threshold": 600 * SECOND});
+    js.ask("CONSUMER.CREATE.TEST.brief", json!({"stream_name": "TEST", "config": ephemeral})).await;
     let messages = js.fetch("TEST", "own", 20).await;
     js.ack_all(&messages[..10]).await;
     for replicas in [3, 5, 3, 5, 1] {
         let info = scale(&js, "TEST", replicas, config.clone()).await;
         assert_eq!(leader_of(&info), home);
         let state = cluster.same("TEST", replicas.into()).await;
-        assert_eq!((&state["messages"], &state["last_seq"]), (&json!(300), &json!(300)));
+        assert_eq!((&state["messages"], &state["last_seq"]), (&json!(1000), &json!(1000)));
         copies(&js, "TEST", "inherits", replicas.into()).await;
+        assert_eq!(copies(&js, "TEST", "brief", 1).await["config"]["num_replicas"], 0);
         let info = copies(&js, "TEST", "own", 1).await;
         assert_eq!(info["delivered"]["stream_seq"], 20);
         assert_eq!(info["ack_floor"]["stream_seq"], 10);
@@ -102,6 +109,17 @@ async fn consumers(cx: Cx) {
         assert_eq!(super::js::sequences(&messages), [seq]);
         js.ack_all(&messages).await;
     }
+    // A consumer may keep its state in memory although its stream is in files.
+    js.consumer("TEST", "m", json!({"mem_storage": true, "num_replicas": 3})).await;
+    for at in 0..3 {
+        eventually(ELECTION, async || !consumer_copy(&cluster, at, "TEST", "m").await.is_null())
+            .await;
+        assert!(!cluster.store(at).join("$G/streams/TEST/obs/m").exists());
+    }
+    js.await_answer("STREAM.INFO.TEST", |info| info["state"]["consumer_count"] == 2).await;
+    js.ask("CONSUMER.DELETE.TEST.m", Value::Null).await;
+    js.await_answer("STREAM.INFO.TEST", |info| info["state"]["consumer_count"] == 1).await;
+
     // The only copy is not where the stream's last one will be.
     let home = leader_of(&js.consumer_info("TEST", "d").await);
     if js.stream_leader("TEST").await == home {

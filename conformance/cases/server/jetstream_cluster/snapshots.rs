@@ -2,15 +2,19 @@
 
 use super::cluster::{Cluster, cluster, cluster_with};
 use super::js::{Js, MS, next, payloads, sequences, stream, with};
+use super::kinds::alone;
+use super::replicas::hand_lead;
 use crate::Cx;
 use crate::kit::{PATIENCE, eventually};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 crate::cases! {
     "server/jetstream_cluster_1_test.go",
     cluster with_consumers => ["TestJetStreamClusterUserSnapshotAndRestore"],
-    cluster with_another_configuration => ["TestJetStreamClusterUserSnapshotAndRestoreConfigChanges", "server/jetstream_cluster_3_test.go::TestJetStreamClusterStreamRestoreNameMismatch", "server/jetstream_cluster_3_test.go::TestJetStreamClusterSnapshotAndRestoreWithHealthz"],
+    cluster with_another_configuration => ["TestJetStreamClusterUserSnapshotAndRestoreConfigChanges"],
     cluster the_meta_leader_dies_during_a_restore => [],
+    cluster into_a_cluster_and_a_single_server => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterSnapshotAndRestoreWithHealthz", "server/jetstream_cluster_3_test.go::TestJetStreamClusterStreamRestoreNameMismatch"],
 }
 
 /// A backup, and the configuration and state that came with it.
@@ -89,9 +93,16 @@ async fn with_consumers(cx: Cx) {
     assert_eq!(js.publish("foo", "new").await, 201);
     assert_eq!(messages(&cluster, "TEST", 2).await, 201);
     js.consumer_leader("TEST", "dlc").await;
-    assert_eq!(js.consumer_info("TEST", "dlc").await["ack_floor"]["stream_seq"], floor);
+    // What was pending is delivered anew.
+    let info = js.consumer_info("TEST", "dlc").await;
+    for field in ["ack_floor", "delivered"] {
+        assert!(
+            info[field]["stream_seq"] == floor && info[field]["consumer_seq"] == floor,
+            "{info}"
+        );
+    }
     let rest = js.fetch("TEST", "dlc", 150).await;
-    assert_eq!(sequences(&rest)[0], 52);
+    assert_eq!(sequences(&rest), Vec::from_iter(52..=201));
     assert_eq!(payloads(&rest).last().unwrap(), "new");
     js.ack_all(&rest).await;
     let old = js.stream_leader("TEST").await;
@@ -156,4 +167,37 @@ async fn the_meta_leader_dies_during_a_restore(cx: Cx) {
     assert_eq!(js.consumer_leader("S", "c").await, restorer);
     assert_eq!(js.publish("S", "new").await, 2);
     assert_eq!(payloads(&js.fetch("S", "c", 2).await), ["old", "new"]);
+}
+
+async fn into_a_cluster_and_a_single_server(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    js.stream("S", 3, json!({})).await;
+    let payload = "Z".repeat(1024);
+    for _ in 0..5 {
+        join_all((0..200).map(|_| js.publish("S", &payload))).await;
+    }
+    let backup = backup(&js, "S").await;
+    js.ask("STREAM.DELETE.S", Value::Null).await;
+    restore(&js, "S", &backup, json!({})).await;
+    let first = js.stream_leader("S").await;
+    for leader in [first, (first + 1) % 3] {
+        assert_eq!(hand_lead(&js, "S", leader).await["state"]["messages"], 1000);
+        for at in 0..3 {
+            cluster.healthy(at).await;
+        }
+    }
+
+    let (server, single) = alone(&cx).await;
+    send_archive(&single, "S", &backup, json!({"num_replicas": 1})).await;
+    single.holds("S", 1000).await;
+    assert_eq!(server.get("/healthz").await.status, 200);
+
+    for js in [js, single] {
+        for (name, config, code) in [("S", json!({}), 10130), ("T", json!({"name": "U"}), 10056)] {
+            let answer =
+                js.try_ask(&format!("STREAM.RESTORE.{name}"), json!({"config": config})).await;
+            assert_eq!(answer["error"]["err_code"], code, "{answer}");
+        }
+    }
 }

@@ -2,6 +2,8 @@
 
 use super::cluster::{ELECTION, SYS, cluster, cluster_with};
 use super::js::{Js, MS, SECOND, sequences, stream};
+use super::kinds::alone;
+use super::replicas::{extent, restart_with_snapshots, stored_copy};
 use crate::Cx;
 use crate::kit::eventually;
 use serde_json::{Value, json};
@@ -66,6 +68,17 @@ async fn changed_filters(cx: Cx) {
     js.ask("STREAM.UPDATE.TEST", stream("TEST", 2, json!({"subjects": ["bar"]}))).await;
     js.publish_many("bar", 4).await;
     hold(&js, &[("TEST", 51), ("M", 5)]).await;
+
+    // After a restart, no message is left to tell where to go on.
+    js.ask("STREAM.PURGE.M", Value::Null).await;
+    assert_eq!(cluster.same("M", 2).await["messages"], 0);
+    let js = restart_with_snapshots(&mut cluster).await;
+    js.stream_leader("TEST").await;
+    js.stream_leader("M").await;
+    js.publish("bar", "last").await;
+    let info = js.await_answer("STREAM.INFO.M", |info| info["state"]["messages"] != 0).await;
+    assert_eq!(extent(&info["state"]), [1, 52, 52]);
+    assert_eq!(stored_copy(&js, "M", 52).await.unwrap().payload, "last");
 }
 
 async fn they_go_on_after_restarts(cx: Cx) {
@@ -147,14 +160,19 @@ async fn duplicates_of_the_origin(cx: Cx) {
 
 async fn circles(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    let from = |names: &[&str]| names.iter().map(|name| json!({"name": name})).collect::<Value>();
-    js.stream("1", 2, json!({"subjects": ["foo"], "sources": from(&["DECOY", "2"])})).await;
-    js.stream("DECOY", 2, json!({"subjects": ["baz"], "sources": from(&["NOTTHERE"])})).await;
-    js.stream("2", 2, json!({"subjects": null, "sources": from(&["3"])})).await;
-    let circle = stream("3", 2, json!({"sources": from(&["1"])}));
-    let refused = js.try_ask("STREAM.CREATE.3", circle).await;
-    assert_eq!(refused["error"]["description"], "detected cycle");
+    let (_server, single) = alone(&cx).await;
+    for (js, replicas) in [(single, 1), (cluster.js(0).await, 2)] {
+        let from =
+            |names: &[&str]| names.iter().map(|name| json!({"name": name})).collect::<Value>();
+        js.stream("1", replicas, json!({"subjects": ["foo"], "sources": from(&["DECOY", "2"])}))
+            .await;
+        js.stream("DECOY", replicas, json!({"subjects": ["baz"], "sources": from(&["NOTTHERE"])}))
+            .await;
+        js.stream("2", replicas, json!({"subjects": null, "sources": from(&["3"])})).await;
+        let circle = stream("3", replicas, json!({"sources": from(&["1"])}));
+        let refused = js.try_ask("STREAM.CREATE.3", circle).await;
+        assert_eq!(refused["error"]["description"], "detected cycle");
+    }
 }
 
 async fn times_to_live(cx: Cx) {
@@ -171,6 +189,7 @@ async fn times_to_live(cx: Cx) {
     hold(&js, &[("O", 0), ("M-on", 0), ("S-on", 0)]).await;
     for name in ["M-off", "S-off"] {
         assert_eq!(js.info(name).await["state"]["messages"], 1);
+        assert!(stored_copy(&js, name, 1).await.unwrap().headers.contains("Nats-TTL: 2s"));
     }
 }
 
@@ -188,7 +207,7 @@ async fn of_another_account(cx: Cx) {
     let rip = async_nats::ConnectOptions::with_user_and_password("rip".into(), "pass".into());
     let (origin, js) = (cluster.js_as(0, rip).await, cluster.js(1).await);
     origin.stream("TEST", 2, json!({})).await;
-    for _ in 0..10 {
+    for _ in 0..30 {
         origin.publish_many("TEST", 100).await;
     }
     let external = |kind: &str| {
@@ -197,7 +216,7 @@ async fn of_another_account(cx: Cx) {
     };
     js.stream("M", 1, json!({"mirror": external("MIRRORS")})).await;
     js.stream("S", 3, json!({"sources": [external("SOURCES")]})).await;
-    hold(&js, &[("M", 1000), ("S", 1000)]).await;
+    hold(&js, &[("M", 3000), ("S", 3000)]).await;
     let own = json!({"name": "TEST", "external": {"api": "$JS.API", "deliver": "here"}});
     for config in [json!({"mirror": own}), json!({"sources": [own]})] {
         let refused = origin.try_ask("STREAM.CREATE.X", stream("X", 1, config)).await;

@@ -1,7 +1,7 @@
 //! Streams with one copy and with several: making, changing, listing and deleting them.
 
 use super::cluster::{ELECTION, cluster};
-use super::js::{followers_of, leader_of, named, stream, with};
+use super::js::{followers_of, leader_of, named, sequences, stream, take, with};
 use crate::Cx;
 use crate::kit::eventually;
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ async fn one_copy(cx: Cx) {
 }
 
 async fn three_copies(cx: Cx) {
-    let mut cluster = cluster(&cx, 3).await;
+    let mut cluster = cluster(&cx, 5).await;
     let js = cluster.js(0).await;
     for (name, storage) in [("F", "file"), ("M", "memory")] {
         let made = js.stream(name, 3, json!({"storage": storage, "max_bytes": 10_000})).await;
@@ -56,7 +56,8 @@ async fn three_copies(cx: Cx) {
         assert!(members.is_sorted(), "{made}");
         members.push(leader_of(&made));
         members.sort_unstable();
-        assert_eq!(members, [0, 1, 2]);
+        members.dedup();
+        assert_eq!(members.len(), 3, "{made}");
         js.publish_many(name, 100).await;
         let state = cluster.same(name, 3).await;
         assert_eq!((&state["messages"], &state["last_seq"]), (&json!(100), &json!(100)));
@@ -64,11 +65,16 @@ async fn three_copies(cx: Cx) {
         assert_eq!(consumer["num_pending"], 100);
         assert!(!followers_of(&consumer).contains(&leader_of(&consumer)));
         assert_eq!(followers_of(&consumer).len(), 2);
+        let to = format!("to.{name}");
+        let mut sub = js.subscribe(&to).await;
+        js.consumer(name, "push", json!({"deliver_subject": to})).await;
+        assert_eq!(sequences(&take(&mut sub, 100).await), Vec::from_iter(1..=100));
     }
     let leader = js.stream_leader("M").await;
     let first = json!({"seq": 1});
     let message = js.ask("STREAM.MSG.GET.M", first.clone()).await;
     cluster.stop(leader).await;
+    cluster.leader().await;
     let js = cluster.js(cluster.running()[0]).await;
     let info =
         js.await_answer("STREAM.INFO.M", |info| info["cluster"]["leader"] != named(leader)).await;

@@ -1,7 +1,8 @@
 //! Interest and work-queue streams whose consumers change, and messages acknowledged in any order.
 
 use super::cluster::cluster;
-use super::js::{Js, MS, SECOND, next, sequences, take};
+use super::js::{Js, MS, SECOND, consumer, next, sequences, take};
+use super::kinds::alone;
 use super::scaling::{copies, scale};
 use crate::Cx;
 use serde_json::{Value, json};
@@ -83,6 +84,10 @@ async fn queues_by_subject(cx: Cx) {
         "filter_subject": "wq.4"}});
     let refused = js.try_ask("CONSUMER.DURABLE.CREATE.WQ.five", request).await;
     assert_eq!(refused["error"]["err_code"], 10100);
+    // So is one that would leave out the first jobs.
+    let late = json!({"filter_subject": "wq.0", "deliver_policy": "by_start_sequence", "opt_start_seq": 1});
+    let request = json!({"stream_name": "WQ", "config": consumer("late", late)});
+    assert_eq!(js.try_ask("CONSUMER.CREATE.WQ.late", request).await["error"]["err_code"], 10101);
     assert_eq!(js.ask("CONSUMER.NAMES.WQ", Value::Null).await["consumers"], json!(["four"]));
     js.ask("CONSUMER.DELETE.WQ.four", Value::Null).await;
     js.consumer("WQ", "five", json!({"filter_subject": "wq.4"})).await;
@@ -174,9 +179,14 @@ async fn listeners_that_stay(cx: Cx) {
         for subject in ["foo.x", "bar.x", "baz.x"] {
             let to = format!("to.{subject}");
             subs.push(js.subscribe(&to).await);
-            let config = json!({"name": subject.replace('.', "-"), "deliver_subject": to, "filter_subject": subject,
+            let name = subject.replace('.', "-");
+            let mut config = json!({"name": name, "deliver_subject": to, "filter_subject": subject,
                 "ack_policy": "explicit", "inactive_threshold": 1000 * MS});
-            js.ask("CONSUMER.CREATE.TEST", json!({"stream_name": "TEST", "config": config})).await;
+            if subject == "bar.x" {
+                config["durable_name"] = json!(name);
+            }
+            let request = json!({"stream_name": "TEST", "config": config});
+            js.ask(&format!("CONSUMER.CREATE.TEST.{name}"), request).await;
         }
         // Longer than a consumer without a listener would stay.
         let begin = std::time::Instant::now();
@@ -186,6 +196,13 @@ async fn listeners_that_stay(cx: Cx) {
                 js.publish(subject, "x").await;
                 js.ack(&next(&mut subs[n]).await).await;
                 count += 1;
+            }
+        }
+        for _ in 0..10 {
+            for (subject, sub) in ["foo.x", "bar.x"].iter().zip(&mut subs) {
+                js.publish_many(subject, 250).await;
+                js.ack_all(&take(sub, 250).await).await;
+                count += 250;
             }
         }
         assert_eq!(js.ask("CONSUMER.NAMES.TEST", Value::Null).await["total"], 3);
@@ -207,33 +224,41 @@ async fn copied(js: &Js, name: &str, messages: u64) {
 
 async fn own_consumers_of_copies(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    for retention in ["limits", "interest", "workqueue"] {
-        js.stream("O", 3, json!({"retention": retention})).await;
-        let flow = |to: &str| json!({"deliver_subject": to, "ack_policy": "flow_control", "idle_heartbeat": SECOND, "flow_control": true});
-        js.consumer("O", "C", flow("to-copy")).await;
-        js.publish_many("O", 5).await;
-        let origin = json!({"name": "O", "consumer": {"name": "C", "deliver_subject": "to-copy"}});
-        js.stream("M", 3, json!({"mirror": origin})).await;
-        copied(&js, "M", 5).await;
-        js.ask("STREAM.DELETE.M", Value::Null).await;
-        js.ask("STREAM.DELETE.O", Value::Null).await;
+    let (_server, single) = alone(&cx).await;
+    for (js, replicas) in [(single, 1), (cluster.js(0).await, 3)] {
+        for retention in ["limits", "interest", "workqueue"] {
+            js.stream("O", replicas, json!({"retention": retention})).await;
+            let flow = |to: &str| {
+                json!({
+                    "deliver_subject": to, "ack_policy": "flow_control",
+                    "idle_heartbeat": SECOND, "flow_control": true,
+                })
+            };
+            js.consumer("O", "C", flow("to-copy")).await;
+            js.publish_many("O", 5).await;
+            let origin =
+                json!({"name": "O", "consumer": {"name": "C", "deliver_subject": "to-copy"}});
+            js.stream("M", replicas, json!({"mirror": origin})).await;
+            copied(&js, "M", 5).await;
+            js.ask("STREAM.DELETE.M", Value::Null).await;
+            js.ask("STREAM.DELETE.O", Value::Null).await;
 
-        js.stream("O", 3, json!({"retention": retention})).await;
-        js.consumer("O", "C", flow("to-copy")).await;
-        js.publish_many("O", 5).await;
-        js.stream("S", 3, json!({"sources": [origin]})).await;
-        copied(&js, "S", 5).await;
-        js.ask("STREAM.DELETE.S", Value::Null).await;
-        js.ask("STREAM.DELETE.O", Value::Null).await;
+            js.stream("O", replicas, json!({"retention": retention})).await;
+            js.consumer("O", "C", flow("to-copy")).await;
+            js.publish_many("O", 5).await;
+            js.stream("S", replicas, json!({"sources": [origin]})).await;
+            copied(&js, "S", 5).await;
+            js.ask("STREAM.DELETE.S", Value::Null).await;
+            js.ask("STREAM.DELETE.O", Value::Null).await;
 
-        // The server may make that consumer itself, beside others.
-        js.stream("O", 3, json!({"retention": retention})).await;
-        js.consumer("O", "other", json!({})).await;
-        js.publish_many("O", 5).await;
-        js.stream("M", 3, json!({"mirror": {"name": "O"}})).await;
-        copied(&js, "M", 5).await;
-        js.ask("STREAM.DELETE.M", Value::Null).await;
-        js.ask("STREAM.DELETE.O", Value::Null).await;
+            // The server may make that consumer itself, beside others.
+            js.stream("O", replicas, json!({"retention": retention})).await;
+            js.consumer("O", "other", json!({})).await;
+            js.publish_many("O", 5).await;
+            js.stream("M", replicas, json!({"mirror": {"name": "O"}})).await;
+            copied(&js, "M", 5).await;
+            js.ask("STREAM.DELETE.M", Value::Null).await;
+            js.ask("STREAM.DELETE.O", Value::Null).await;
+        }
     }
 }

@@ -76,7 +76,7 @@ async fn two_of_three(cx: Cx) {
     update(&js, "T", 3, json!({})).await;
     js.await_answer("STREAM.INFO.T", |info| info["cluster"]["desired"].is_null()).await;
     assert_eq!(js.publish("T", "").await, 2);
-    for n in 0..10 {
+    for n in 0..50 {
         assert_eq!(consumer_request(&js, &format!("T.c{n}"), json!({})).await, 0);
     }
     let js = restart_two(&mut servers).await;
@@ -87,7 +87,7 @@ async fn two_of_three(cx: Cx) {
     servers.start(2).await;
     assert_eq!(servers.same("T", 3).await["messages"], 2);
     lead_meta(&servers, 2).await;
-    assert_eq!(js.ask("CONSUMER.NAMES.T", Value::Null).await["total"], 10);
+    assert_eq!(js.ask("CONSUMER.NAMES.T", Value::Null).await["total"], 50);
 }
 
 async fn evacuated_and_disabled(cx: Cx) {

@@ -96,7 +96,13 @@ async fn sources(cx: Cx) {
     js.stream("O", 1, tags(&[&name(0)])).await;
     js.publish("O", "first").await;
     let source = || json!({"sources": [{"name": "O"}]});
-    js.stream("S", 3, with(in_site("B"), source())).await;
+    let others: Vec<String> = (1..10).map(|n| format!("O{n}")).collect();
+    let mut origins = vec![json!({"name": "O"})];
+    for other in &others {
+        js.stream(other, 1, tags(&[&name(1)])).await;
+        origins.push(json!({"name": other}));
+    }
+    js.stream("S", 3, with(in_site("B"), json!({"sources": origins}))).await;
     js.stream("M", 2, with(in_site("B"), json!({"mirror": {"name": "O"}}))).await;
     for (stream, site) in [("near", "A"), ("far", "B")] {
         js.stream(stream, 1, with(in_site(site), source())).await;
@@ -118,6 +124,18 @@ async fn sources(cx: Cx) {
             .as_array()
             .map(Vec::len)
             == Some(2)
+    })
+    .await;
+    // Each of the other origins still feeds the stream, through one consumer.
+    for other in &others {
+        js.publish(other, "").await;
+    }
+    js.holds("S", 11).await;
+    eventually(ELECTION, async || {
+        let jsz = servers.server(1).json("/jsz?acc=$G&consumers=true&direct-consumers=true").await;
+        let streams = jsz["account_details"][0]["stream_detail"].as_array().into_iter().flatten();
+        let counts = streams.map(|one| one["direct_consumer_detail"].as_array().map(Vec::len));
+        counts.filter(|count| *count == Some(1)).count() == others.len()
     })
     .await;
 

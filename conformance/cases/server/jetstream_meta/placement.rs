@@ -38,14 +38,17 @@ async fn near_the_client(cx: Cx) {
         );
     }
 
-    js.stream("KV", 2, with(in_site("A"), json!({"subjects": ["kv.*"], "allow_direct": true})))
-        .await;
-    for key in 0..5 {
+    let config = json!({
+        "subjects": ["kv.*"], "allow_direct": true, "storage": "memory", "max_msgs_per_subject": 1,
+    });
+    js.stream("KV", 2, with(in_site("A"), config)).await;
+    for key in 0..100 {
         js.publish(&format!("kv.{key}"), "value").await;
     }
-    for (mirror, replicas, site) in [("M1", 1, "B"), ("M2", 2, "C")] {
-        js.stream(mirror, replicas, with(in_site(site), json!({"mirror": {"name": "KV"}}))).await;
-        assert_eq!(js.holds(mirror, 5).await["config"]["mirror_direct"], true);
+    for (mirror, replicas, site, storage) in [("M1", 1, "B", "file"), ("M2", 2, "C", "memory")] {
+        let config = json!({"mirror": {"name": "KV"}, "storage": storage});
+        js.stream(mirror, replicas, with(in_site(site), config)).await;
+        assert_eq!(js.holds(mirror, 100).await["config"]["mirror_direct"], true);
     }
     for (at, site, copy) in [(1, "A", "KV"), (2, "B", "M1"), (5, "C", "M2")] {
         let js = servers.js(at).await;
@@ -73,6 +76,13 @@ async fn near_the_client(cx: Cx) {
                     == [copy, "kv.2", "3"].map(Some)
         })
         .await;
+        // From then on, no other cluster answers.
+        for _ in 0..10 {
+            let request = r#"{"last_by_subj":"kv.2"}"#;
+            let got = js.client.request("$JS.API.DIRECT.GET.KV", request.into()).await.unwrap();
+            let from = got.headers.as_ref().and_then(|all| all.get("Nats-Stream"));
+            assert_eq!(from.map(|value| value.as_str()), Some(copy), "{got:?}");
+        }
     }
 }
 

@@ -82,7 +82,6 @@ async fn an_expired_account_keeps_no_server_unready(cx: Cx) {
     let (later, asked) = web(&[&system, &account], Duration::ZERO).await;
     servers.configure(2, &url, &later);
     servers.start(2).await;
-    ["Account", "account"].into_iter().for_each(|text| servers.server(2).allow_errors(text));
     servers.ready().await;
     servers.healthy(2).await;
     assert!(asked.lock().unwrap().contains(&account.key()));

@@ -5,6 +5,7 @@ use super::assets::{
 };
 use super::sites::lead_meta;
 use crate::Cx;
+use crate::cases::server::cluster_loads::load::fill;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster, name};
 use crate::cases::server::jetstream_cluster::js::{
     Js, followers_of, leader_of, named, sequences, with,
@@ -46,12 +47,18 @@ async fn names_of_groups(cx: Cx) {
             assert!(group.starts_with(&format!("{kind}-R{in_name}F-")), "{replicas}: {group}");
         }
     }
+    js.publish_at_last("S", "old").await;
+    servers.same("S", 3).await;
     for (kind, asset) in [("CONSUMER", "S.c"), ("STREAM", "S")] {
         let before = scale(&js, asset, 3).await["cluster"]["raft_group"].take();
         js.ask(&format!("{kind}.DELETE.{asset}"), Value::Null).await;
         js.stream("S", 3, json!({})).await;
         assert_ne!(scale(&js, asset, 3).await["cluster"]["raft_group"], before);
     }
+    // No replica of the new stream has anything of the old one.
+    js.publish_many("S", 2).await;
+    let state = servers.same("S", 3).await;
+    assert!(state["messages"] == 2 && state["last_seq"] == 2, "{state}");
     js.stream("M", 3, json!({"storage": "memory"})).await;
     for stream in ["S", "M"] {
         js.consumer(stream, "c", json!({})).await;
@@ -232,7 +239,7 @@ async fn peers_are_replaced(cx: Cx) {
     let servers = cluster(&cx, 4).await;
     let js = servers.js(0).await;
     js.stream("S", 3, json!({})).await;
-    js.publish_many("S", 100).await;
+    fill(&js, 10_000, |_| "S".to_owned()).await;
     let before = settled(&js, "S", 3, |_| true).await;
     let (first, spare) =
         (followers_of(&before)[0], (0..4).find(|at| !peers_of(&before).contains(at)).unwrap());

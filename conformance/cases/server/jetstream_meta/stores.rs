@@ -79,9 +79,9 @@ async fn a_log_with_cut_keys(cx: Cx) {
     let js = servers.js(0).await;
     let group = raft_group(&stream_led_by_first(&js, "S", json!({})).await);
     // The first length is too short for a key; the second one only fails to decrypt.
-    for (length, total) in [(0, 40), (70, 80)] {
-        js.publish_many("S", 20).await;
-        replicas_hold(&servers, "S", [total - 20, 1, total - 20]).await;
+    for (length, total) in [(0, 200), (70, 400)] {
+        js.publish_many("S", 100).await;
+        replicas_hold(&servers, "S", [total - 100, 1, total - 100]).await;
         servers.stop(2).await;
         let mut keys = files(&log_dir(&servers, 2, &group).join("msgs"));
         keys.retain(|file| file.extension().is_some_and(|extension| extension == "key"));
@@ -89,7 +89,7 @@ async fn a_log_with_cut_keys(cx: Cx) {
         for key in keys {
             std::fs::File::options().write(true).open(key).unwrap().set_len(length).unwrap();
         }
-        js.publish_many("S", 20).await;
+        js.publish_many("S", 100).await;
         servers.start(2).await;
         replicas_hold(&servers, "S", [total, 1, total]).await;
         servers.healthy(2).await;

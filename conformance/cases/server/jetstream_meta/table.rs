@@ -176,17 +176,19 @@ async fn a_snapshot_skips_changes(cx: Cx) {
 }
 
 async fn a_renamed_cluster(cx: Cx) {
-    let mut servers = cluster(&cx, 2).await;
+    let mut servers = cluster(&cx, 3).await;
     let js = servers.js(0).await;
-    js.stream("S", 1, json!({})).await;
-    js.publish_many("S", 10).await;
-    (0..2).for_each(|at| servers.configure(at, "name: C,", "name: D,"));
+    placed(&js, "S", 3, json!({})).await;
+    js.publish_many("S", 1000).await;
+    update(&js, "S", 1, json!({})).await;
+    settled(&js, "S", 1, |_| true).await;
+    (0..3).for_each(|at| servers.configure(at, "name: C,", "name: D,"));
     let js = restart(&mut servers).await;
-    placed(&js, "new", 2, json!({})).await;
-    assert_eq!(refusal(&js, "UPDATE", "S", 2, json!({})).await, "no suitable peers for placement");
-    for replicas in [1, 2] {
+    placed(&js, "new", 3, json!({})).await;
+    assert_eq!(refusal(&js, "UPDATE", "S", 3, json!({})).await, "no suitable peers for placement");
+    for replicas in [1, 3] {
         update(&js, "S", replicas, in_site("D")).await;
-        assert_eq!(settled(&js, "S", replicas.into(), |_| true).await["state"]["messages"], 10);
+        assert_eq!(settled(&js, "S", replicas.into(), |_| true).await["state"]["messages"], 1000);
     }
 }
 

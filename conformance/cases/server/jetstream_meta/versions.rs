@@ -27,11 +27,13 @@ const UPDATE_STREAM: u8 = 11;
 const LEVEL: &str = "_nats.req.level";
 const TOO_NEW: &str = "unsupported - required API level: 99, current API level: 5";
 
-/// Proposes an assignment to both servers of a cluster, and waits until both have applied it.
+/// Proposes an assignment to all servers of a cluster, and waits until all have applied it.
 async fn propose(servers: &Cluster, op: u8, group: &str, more: Value) {
     let leader = servers.ready().await;
     let meta = servers.meta(leader).await;
-    let mut peers = [&meta["peer"], &meta["replicas"][0]["peer"]];
+    let followers = meta["replicas"].as_array().into_iter().flatten();
+    let mut peers: Vec<_> = followers.chain([&meta]).map(|server| &server["peer"]).collect();
+    assert_eq!(peers.len(), size(servers), "{meta}");
     peers.sort_by_key(|peer| peer.as_str());
     let group = json!({"name": group, "peers": peers, "store": "file", "cluster": "C", "preferred": peers[0]});
     let base = json!({"client": {"acc": "$G"}, "created": "2026-01-01T00:00:00Z", "group": group});
@@ -46,9 +48,13 @@ async fn propose(servers: &Cluster, op: u8, group: &str, more: Value) {
     let before = index(leader, "pindex").await;
     let sys = servers.sys(leader).await;
     sys.client.publish("$NRG.P._meta_", entry.into()).await.unwrap();
-    for at in 0..2 {
+    for at in servers.running() {
         eventually(ELECTION, async || index(at, "applied").await > before).await;
     }
+}
+
+fn size(servers: &Cluster) -> usize {
+    servers.running().len()
 }
 
 /// Proposes a stream, with the defaults that a meta leader fills in.
@@ -57,9 +63,9 @@ async fn propose_stream(servers: &Cluster, op: u8, name: &str, more: Value) {
         "subjects": [name], "max_consumers": -1, "max_msgs": -1, "max_bytes": -1, "max_msg_size": -1,
         "max_msgs_per_subject": -1, "duplicate_window": 120 * SECOND,
     });
-    let config = stream(name, 2, with(defaults, more));
+    let config = stream(name, size(servers) as u8, with(defaults, more));
     let assignment = json!({"stream": config, "sync": format!("$JSC.SYNC.{name}")});
-    propose(servers, op, &format!("S-R2F-{name}"), assignment).await;
+    propose(servers, op, &format!("S-R{}F-{name}", size(servers)), assignment).await;
 }
 
 /// Proposes the consumer `c` of a stream, with the defaults that a meta leader fills in.
@@ -70,7 +76,7 @@ async fn propose_consumer(servers: &Cluster, op: u8, stream: &str, more: Value) 
     });
     let config = consumer("c", with(defaults, more));
     let assignment = json!({"stream": stream, "name": "c", "consumer": config});
-    propose(servers, op, &format!("C-R2F-{stream}"), assignment).await;
+    propose(servers, op, &format!("C-R{}F-{stream}", size(servers)), assignment).await;
 }
 
 fn needs(level: u8) -> Value {
@@ -135,7 +141,7 @@ async fn a_consumer_without_a_level(cx: Cx) {
 }
 
 async fn running_assets_go_offline(cx: Cx) {
-    let mut servers = cluster(&cx, 2).await;
+    let mut servers = cluster(&cx, 3).await;
     for name in ["S", "T"] {
         propose_stream(&servers, ADD_STREAM, name, needs(0)).await;
     }
@@ -168,7 +174,7 @@ async fn running_assets_go_offline(cx: Cx) {
 }
 
 async fn offline_assets_keep_their_state(cx: Cx) {
-    let mut servers = cluster(&cx, 2).await;
+    let mut servers = cluster(&cx, 3).await;
     let js = servers.js(0).await;
     propose_stream(&servers, ADD_STREAM, "S", needs(0)).await;
     propose_consumer(&servers, ADD_CONSUMER, "S", needs(0)).await;

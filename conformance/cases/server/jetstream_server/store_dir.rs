@@ -116,7 +116,14 @@ async fn a_full_disk_ends_jetstream_only(cx: Cx) {
     let server = cx.server(&format!("{ON}\n{accounts}")).await;
     let subject = "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE";
     let mut sys = subscribed(enter(&server, "sys").await, &[subject]).await;
-    ["space", "out of", "stream '$G > S'"].into_iter().for_each(|text| server.allow_errors(text));
+    for line in [
+        "space left on device",
+        "JetStream out of ",
+        "JetStream failed to store a msg on stream '$G > S'",
+        "JetStream stream '$G > S' critical write error",
+    ] {
+        server.allow_errors(line);
+    }
     let mut js = Js::new(&server).await;
     js.create("S", json!({"max_bytes": 100_000})).await;
     let second_block = cx.dir().join("js/jetstream/$G/streams/S/msgs/2.blk");

@@ -45,7 +45,8 @@ async fn accounts_are_renewed(cx: Cx) {
 
 async fn new_default_permissions(cx: Cx) {
     let realm = Realm::start(&cx, "").await;
-    realm.server.allow_errors("Violation");
+    realm.server.allow_errors(r#"Publish Violation - Subject "foo""#);
+    realm.server.allow_errors(r#"Publish Violation - Subject "bar""#);
     let allowing = |subject: &str| {
         let list = json!({"allow": [subject]});
         json!({"nats": {"default_permissions": {"pub": list, "sub": list}}})

@@ -131,7 +131,7 @@ async fn accounts_are_loaded_where_they_are_used(cx: Cx) {
         let server = cx
             .server(&format!("{accounts}system_account: {}\ncluster {{ {cluster} }}", system.key()))
             .await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server
     };
     let loaded = async |server: &Server| {

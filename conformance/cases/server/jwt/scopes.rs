@@ -44,7 +44,7 @@ async fn a_scope_is_for_all_its_users(cx: Cx) {
     let realm = Realm::start(&cx, "").await;
     let server = &realm.server;
     server.allow_errors("authentication error");
-    server.allow_errors("Violation");
+    server.allow_errors(r#"Publish Violation - Subject "denied""#);
     server.allow_errors("maximum payload exceeded");
     let (signer, other) = (Signer::new(Kind::Account), Signer::new(Kind::Account));
     let template = json!({"payload": 5, "pub": {"deny": ["denied"]}});
@@ -82,7 +82,7 @@ async fn a_scope_with_the_users_name(cx: Cx) {
     let own = json!({"allow": ["foo.{{name()}}"]});
     let account = operator.account(scoped(&signer, json!({"pub": own, "sub": own})));
     let server = cx.server(&operator.memory(&[&account])).await;
-    server.allow_errors("Violation");
+    server.allow_errors(r#"Publish Violation - Subject "foo.other""#);
     let user = account.user_by(&signer, true, json!({"name": "myname"}));
     let mut c = user.connect(&server).await;
     c.send("SUB foo.myname 1\r\nPUB foo.myname 2\r\nok\r\nPUB foo.other 0\r\n\r\n").await;

@@ -47,7 +47,7 @@ impl Realms {
                 system.jwt,
             );
             let server = cx.server(&config).await;
-            server.allow_errors("Error ");
+            server.allow_lost_peers();
             server.allow_errors("authentication error");
             servers.push(server);
         }
@@ -199,7 +199,7 @@ async fn an_exporter_that_comes_later(cx: Cx) {
             system.key()
         );
         let server = cx.server(&config).await;
-        server.allow_errors("locate account");
+        server.allow_errors("Can't locate account");
         let mut sub = importer.user(json!({})).connect(&server).await;
         sub.send("SUB test 1\r\n").await;
         sub.flush().await;
@@ -249,7 +249,7 @@ async fn accounts_from_the_web_in_a_cluster(cx: Cx) {
     let first = cx.server(&config("")).await;
     let second = cx.server(&config(&route_to(&first))).await;
     let servers = [first, second];
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    servers.iter().for_each(Server::allow_lost_peers);
     formed(&servers).await;
     // The second server does not know the accounts when the subscription is made.
     let mut sub = importer.user(json!({})).connect(&servers[0]).await;

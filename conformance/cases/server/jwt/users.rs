@@ -64,7 +64,13 @@ async fn permissions_are_in_the_claims(cx: Cx) {
     let operator = Operator::new();
     let account = operator.account(json!({}));
     let server = start(&cx, &operator, &[&account]).await;
-    server.allow_errors("Violation");
+    for line in [
+        r#"Subscription Violation - Subject "bar.baz""#,
+        r#"Publish Violation - Subject "bar.baz""#,
+        r#"Publish Violation - Subject "x""#,
+    ] {
+        server.allow_errors(line);
+    }
     let some = json!({"allow": ["foo", "bar.*"], "deny": ["bar.baz"]});
     let user = account.user(json!({"nats": {"pub": some, "sub": some}}));
     let mut c = user.connect(&server).await;
@@ -81,7 +87,8 @@ async fn responders(cx: Cx) {
     let operator = Operator::new();
     let account = operator.account(json!({}));
     let server = start(&cx, &operator, &[&account]).await;
-    server.allow_errors("Violation");
+    server.allow_errors(r#"Publish Violation - Subject "answer""#);
+    server.allow_errors(r#"Publish Violation - Subject "other""#);
     for (resp, answers) in [
         (json!({"max": 2, "ttl": 60_000_000_000_i64}), 2),
         (json!({"max": 0, "ttl": 0}), 1),

@@ -55,7 +55,8 @@ async fn new_claims_reach_leaf_nodes(cx: Cx) {
     crate::exercises!("events", "$SYS.REQ.CLAIMS.UPDATE");
     let realm = Realm::start(&cx, "leafnodes { listen: '127.0.0.1:-1', compression: off }").await;
     realm.server.allow_errors("maximum subscriptions exceeded");
-    realm.server.allow_errors("Violation");
+    realm.server.allow_failed_writes();
+    realm.server.allow_errors(r#"Publish Violation on "up""#);
     let denied = json!({"default_permissions": {"pub": {"deny": ["up"]}}});
     for claims in [denied, json!({"limits": {"subs": 2}})] {
         let account = realm.operator.account(json!({}));

@@ -96,6 +96,7 @@ async fn another_nkey(cx: Cx) {
         format!("{{url: '{url}', nkey: {seed}}}")
     };
     let server = node(&cx, &remote(&other), "").await;
+    server.allow_errors("Leafnode Error 'Authorization Violation'");
     hub.log_line("authentication error").await;
     server.reload(&with_remotes(&remote(&known))).await;
     passes((&hub, ""), (&server, ""), "foo").await;
@@ -118,7 +119,7 @@ async fn connections_outlive_reloads(cx: Cx) {
         format!("leafnodes {{ listen: '127.0.0.1:-1', {compression}, {} }}", tls(name))
     };
     let hub = cx.server(&config("first", "'5s', '6s', '7s'")).await;
-    hub.allow_errors("[ERR]");
+    hub.allow_failed_writes();
     let url = url(&hub, "").await;
     let remote = |name| format!("{{url: '{url}', compression: s2_fast, {}}}", tls(name));
     let server = node(&cx, &remote("second"), "").await;
@@ -138,7 +139,8 @@ async fn a_reload_without_the_user(cx: Cx) {
         )
     };
     let hub = cx.server(&config("{user: b, password: b},")).await;
-    hub.allow_errors("[ERR]");
+    hub.allow_failed_writes();
+    hub.allow_errors("authentication error");
     let mut staying = leaf(&hub, json!({"user": "a", "pass": "a"})).await;
     let mut removed = leaf(&hub, json!({"user": "b", "pass": "b"})).await;
     hub.reload(&config("")).await;
@@ -299,7 +301,8 @@ async fn the_limit_counts_the_whole_cluster(cx: Cx) {
     meshed(&hubs, &[4; 2]).await;
     let (mut admitted, mut watchers) = (Vec::new(), Vec::new());
     for hub in &hubs {
-        hub.allow_errors("[ERR]");
+        hub.allow_lost_peers();
+        hub.allow_errors("maximum account active connections exceeded");
         let mut watcher = system.user(json!({})).connect(hub).await;
         watcher.send(format!("SUB $SYS.ACCOUNT.{}.SERVER.CONNS 1\r\n", account.key())).await;
         settle(&mut watcher).await;

@@ -34,7 +34,7 @@ async fn hubs(cx: &Cx, count: usize, block: &str) -> Vec<Server> {
              cluster {{ name: HUB, listen: '127.0.0.1:-1', routes: [{routes}] }}"
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         servers.push(server);
     }
     formed(&servers).await;
@@ -53,7 +53,7 @@ async fn nodes(cx: &Cx, hubs: &[&Server]) -> Vec<Server> {
              cluster {{ name: NODES, listen: '127.0.0.1:-1', routes: [{routes}] }}"
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         joined(&server, 1).await;
         servers.push(server);
     }
@@ -86,7 +86,7 @@ async fn hubs_that_others_told_of(cx: Cx) {
     };
     let (stays, moves) = (cx.server(&remote(true)).await, cx.server(&remote(false)).await);
     for server in [&stays, &moves] {
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         joined(server, 1).await;
     }
     drop(hubs.remove(0));
@@ -262,7 +262,7 @@ async fn leaf_nodes_know_their_hubs(cx: Cx) {
             )
         };
         let first = cx.server(&member("a", String::new())).await;
-        first.allow_errors("Error ");
+        first.allow_lost_peers();
         let mut node = leaf(&first, json!({})).await;
         let own = node.last_info()["leafnode_urls"].clone();
         assert_eq!(own.as_array().unwrap().len(), 1);
@@ -301,10 +301,9 @@ async fn an_announced_address_is_used(cx: Cx) {
         route_to(&hubs[0])
     );
     let other = cx.server(&config).await;
-    other.allow_errors("Error ");
+    other.allow_lost_peers();
     eventually(PATIENCE, async || !crate::cases::peers::remotes(&hubs[0]).await.is_empty()).await;
-    let nodes = nodes(&cx, &[&hubs[0]]).await;
-    nodes[0].allow_errors("");
+    let _nodes = nodes(&cx, &[&hubs[0]]).await;
     drop(hubs.remove(0));
     tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
 }

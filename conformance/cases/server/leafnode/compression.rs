@@ -142,7 +142,7 @@ async fn compression_follows_a_reload(cx: Cx) {
         )
     };
     let node = cx.server(&config("s2_fast")).await;
-    node.allow_errors("Error ");
+    node.allow_lost_peers();
     joined(&node, 1).await;
     let first = leafs(&node).await[0]["id"].clone();
     node.reload(&config("s2_best")).await;
@@ -157,6 +157,7 @@ async fn compression_follows_a_reload(cx: Cx) {
 async fn agreeing_takes_no_time_from_the_login(cx: Cx) {
     let hub = hub(&cx, "authorization { timeout: 0.5 }", "").await;
     let node = node(&cx, &format!("{{url: '{}'}}", url(&hub, "").await), "").await;
+    node.allow_errors("Leafnode Error 'Authentication Timeout'");
     joined(&hub, 1).await;
     let id = leafs(&hub).await[0]["id"].clone();
     crate::kit::never(Duration::from_millis(700), async || {
@@ -169,7 +170,6 @@ async fn agreeing_takes_no_time_from_the_login(cx: Cx) {
 async fn frames_that_explode_end_their_connection(cx: Cx) {
     crate::exercises!("config_keys", "leafnodes|compression");
     let hub = hub(&cx, "compression: s2_fast", "").await;
-    hub.allow_errors("");
     let mut other = crate::cases::peers::leaf(&hub, json!({})).await;
     let identifier = b"\xff\x06\x00\x00S2sTwO";
     // A block that claims 4 GiB, a long one that never comes, one with a wrong checksum, and no stream.

@@ -55,7 +55,7 @@ async fn a_traced_delivery_keeps_its_deliver_subject(cx: Cx) {
     let hub = cx.server(config).await;
     let remote = format!("{{url: '{}'}}", url(&hub, "x:x@").await);
     let store = cx.server(&format!("{ON}\nleafnodes {{ remotes: [{remote}] }}")).await;
-    store.allow_errors("Error ");
+    store.allow_lost_peers();
     let edge = node(&cx, &remote, "").await;
     let mut js = Js::new(&store).await;
     js.create("S", json!({"subjects": ["stored"]})).await;
@@ -76,7 +76,8 @@ async fn a_hub_that_refuses_is_passed_over(cx: Cx) {
     let open = hub(&cx, "", "").await;
     let (first, second) = (url(&refusing, "").await, url(&open, "").await);
     let remote = format!("{{no_randomize: true, urls: ['{first}', '{second}']}}");
-    let _edge = node(&cx, &remote, "").await;
+    let edge = node(&cx, &remote, "").await;
+    edge.allow_errors("Leafnode Error 'Authorization Violation'");
     joined(&open, 1).await;
 }
 
@@ -131,7 +132,9 @@ async fn a_hub_cluster_tells_leaf_nodes_from_clients(cx: Cx) {
     crate::exercises!("config_keys", "leafnodes|isolate_leafnode_interest");
     let block = "leafnodes { listen: '127.0.0.1:-1', isolate_leafnode_interest: true }";
     let hubs = cluster(&cx, 2, block).await;
-    hubs.iter().for_each(|hub| hub.allow_errors("Error "));
+    for hub in &hubs {
+        hub.allow_lost_peers();
+    }
     let far = node(&cx, &format!("{{url: '{}'}}", url(&hubs[0], "").await), "").await;
     let near = node(&cx, &format!("{{url: '{}'}}", url(&hubs[1], "").await), "").await;
     let mut outside = log_in(far.addr(), "").await;

@@ -39,7 +39,8 @@ async fn open(hub: &Server) -> Raw {
 async fn only_a_login_may_come(cx: Cx) {
     for (mode, introduces) in [("s2_auto", true), ("off", false)] {
         let hub = hub(&cx, &format!("compression: {mode}"), "").await;
-        hub.allow_errors("");
+        hub.allow_errors("authentication error");
+        hub.allow_errors("Authorization Violation");
         let info = "INFO {\"compression\":\"off\"}\r\n";
         for line in ["LS+ foo\r\n", "LS- foo\r\n", "-ERR 'Loop detected'\r\n"] {
             let mut raw = open(&hub).await;
@@ -65,7 +66,7 @@ async fn only_a_login_may_come(cx: Cx) {
 
 async fn a_login_that_comes_too_late(cx: Cx) {
     let hub = hub(&cx, "authorization { timeout: '1ms' }", "").await;
-    hub.allow_errors("");
+    hub.allow_errors("account missing");
     for _ in 0..10 {
         let mut raw = open(&hub).await;
         let _ = raw.try_send("CONNECT {\"cluster\":\"X\"}\r\n").await;
@@ -89,7 +90,7 @@ async fn a_hub_that_says_nothing(cx: Cx) {
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let remote = format!("{{url: '{url}', first_info_timeout: '200ms'}}");
         let node = node(&cx, &remote, "").await;
-        node.allow_errors("");
+        node.allow_errors("Error soliciting websocket connection");
         let silent = listener.accept().await.unwrap();
         node.log_line("Leafnode connection closed").await;
         drop(silent);
@@ -123,7 +124,7 @@ async fn tokens_and_keys(cx: Cx) {
         joined(&hub, 1).await;
         joined(&node, 1).await;
         let wrong = self::node(&cx, &format!("{{url: '{}'}}", url(&hub, "wrong@").await), "").await;
-        wrong.allow_errors("");
+        wrong.allow_errors("Leafnode Error 'Authorization Violation'");
         wrong.log_line("Authorization Violation").await;
         assert_eq!(leafs(&wrong).await.len(), 0);
     }
@@ -170,7 +171,7 @@ async fn round_trips_are_measured(cx: Cx) {
 
 async fn names_of_clusters_have_no_spaces(cx: Cx) {
     let hub = hub(&cx, "", "").await;
-    hub.allow_errors("");
+    hub.allow_errors("cluster name cannot contain spaces");
     let mut raw = open(&hub).await;
     raw.send("CONNECT {\"cluster\":\"my cluster\"}\r\n").await;
     let sent = raw.read_to_close().await;
@@ -240,7 +241,6 @@ async fn permissions_that_change(cx: Cx) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("nats://{}", listener.local_addr().unwrap());
     let node = node(&cx, &format!("{{url: '{url}'}}"), "").await;
-    node.allow_errors("");
     let (stream, _) = listener.accept().await.unwrap();
     let (input, mut output) = stream.into_split();
     let mut lines = BufReader::new(input).lines();

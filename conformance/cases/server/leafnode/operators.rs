@@ -29,7 +29,8 @@ async fn remote(cx: &Cx, realm: &Realm, user: &User, ends: &str) -> String {
 
 async fn files_with_credentials(cx: Cx) {
     let realm = Realm::start(&cx, LISTENS).await;
-    realm.server.allow_errors("");
+    realm.server.allow_failed_writes();
+    realm.server.allow_errors("authentication error");
     let key = Signer::new(Kind::Account);
     let account = realm.operator.account(json!({"nats": {"signing_keys": [key.key()]}}));
     realm.push(&account.jwt).await;
@@ -50,7 +51,9 @@ async fn files_with_credentials(cx: Cx) {
 
 async fn only_a_login_may_come(cx: Cx) {
     let realm = Realm::start(&cx, LISTENS).await;
-    realm.server.allow_errors("");
+    realm.server.allow_failed_writes();
+    realm.server.allow_errors("authentication error");
+    realm.server.allow_errors("Authorization Violation");
     for line in ["LS+ foo\r\n", "LS- foo\r\n", "LMSG foo 2\r\nok\r\n"] {
         let mut raw = Raw::tcp(([127, 0, 0, 1], leaf_port(&realm.server).await).into()).await;
         raw.info().await;
@@ -93,7 +96,7 @@ async fn what_accounts_share(cx: Cx) {
 
 async fn connections_are_events(cx: Cx) {
     let realm = Realm::start(&cx, LISTENS).await;
-    realm.server.allow_errors("");
+    realm.server.allow_failed_writes();
     let account = realm.operator.account(json!({}));
     realm.push(&account.jwt).await;
     let mut admin = realm.admin.connect(&realm.server).await;

@@ -133,7 +133,7 @@ async fn when_tls_begins(cx: Cx) {
         let block =
             format!("tls {{ cert_file: '{cert}', key_file: '{key}', first: {first}, timeout: 5 }}");
         let hub = hub(&cx, &block, "").await;
-        hub.allow_errors("");
+        hub.allow_errors("TLS leafnode handshake error");
         let port = crate::cases::peers::leaf_port(&hub).await;
         let mut raw = Raw::tcp(([127, 0, 0, 1], port).into()).await;
         if waits {

@@ -36,7 +36,6 @@ async fn interest(peer: &mut Raw, count: usize) -> Vec<String> {
 
 async fn the_cluster_of_a_leaf_node(cx: Cx) {
     let hub = hub(&cx, "", "cluster { name: C, listen: '127.0.0.1:-1' }").await;
-    hub.allow_errors("");
     let remote = format!("{{url: '{}'}}", url(&hub, "").await);
     let mut peer = peer(&hub).await;
     for (cluster, kind, origin) in
@@ -52,7 +51,6 @@ async fn the_cluster_of_a_leaf_node(cx: Cx) {
     }
     // A cluster without a name takes over another one's, and the hub has to know.
     let node = node(&cx, &remote, "server_name: n\ncluster { listen: '127.0.0.1:-1' }").await;
-    node.allow_errors("");
     let mut sub = client(&node, "").await;
     sub.send("SUB foo 1\r\n").await;
     sub.flush().await;
@@ -120,7 +118,6 @@ async fn weights_after_a_restart(cx: Cx) {
     );
     let mut second = cx.server(&config).await;
     let node = node(&cx, &format!("{{url: '{}'}}", url(&second, "").await), "").await;
-    [&first, &node].iter().for_each(|server| server.allow_errors(""));
     let mut sub = client(&node, "").await;
     sub.send("SUB foo queue 1\r\nSUB foo queue 2\r\n").await;
     sub.flush().await;

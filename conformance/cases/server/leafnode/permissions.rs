@@ -136,7 +136,7 @@ async fn limits_of_accounts(cx: Cx) {
     let second = node(&cx, &remote, "").await;
     joined(&hub, 2).await;
     let third = node(&cx, &remote, "").await;
-    third.allow_errors("");
+    third.allow_errors("Leafnode Error 'maximum account active connections exceeded'");
     third.log_line("maximum account active connections exceeded").await;
     let counted = async || {
         let accstatz = hub.json("/accstatz?unused=1").await;
@@ -156,8 +156,7 @@ const SYSTEM: &str =
 
 async fn leaf_nodes_can_be_kicked(cx: Cx) {
     let hub = cx.server(&format!("leafnodes {{ listen: '127.0.0.1:-1' }}\n{SYSTEM}")).await;
-    let node = node(&cx, &format!("{{url: '{}'}}", url(&hub, "a:a@").await), "").await;
-    node.allow_errors("");
+    let _node = node(&cx, &format!("{{url: '{}'}}", url(&hub, "a:a@").await), "").await;
     joined(&hub, 1).await;
     let id = leafs(&hub).await[0]["id"].as_u64().unwrap();
     let server = hub.varz().await["server_id"].as_str().unwrap().to_owned();
@@ -179,7 +178,7 @@ async fn events_of_the_system_account(cx: Cx) {
         "leafnodes {{ reconnect: '100ms', remotes: [{{url: 'nats://a:a@127.0.0.1:{port}', account: A}}] }}\n{SYSTEM}"
     );
     let node = cx.server(&node).await;
-    node.allow_errors("");
+    node.allow_lost_peers();
     joined(&node, 1).await;
     let mut watcher = enter(&node, "s").await;
     watcher.send("SUB $SYS.ACCOUNT.A.CONNECT 1\r\nSUB $SYS.ACCOUNT.A.DISCONNECT 2\r\n").await;

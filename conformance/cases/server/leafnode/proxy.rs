@@ -103,7 +103,7 @@ async fn hubs_with_tls_behind_a_proxy(cx: Cx) {
     let own = Authority::new(cx.dir(), "ca").issue(&["localhost", "127.0.0.1"]);
     let (cert, key) = (own.cert.display(), own.key.display());
     let hub = hub(&cx, &format!("tls {{ cert_file: '{cert}', key_file: '{key}' }}"), "").await;
-    hub.allow_errors("");
+    hub.allow_errors("TLS leafnode handshake error");
     let proxy = proxy("").await;
     let remote = format!(
         "{{url: 'nats://127.0.0.1:{}', proxy {{ url: '{}' }}}}",
@@ -111,7 +111,7 @@ async fn hubs_with_tls_behind_a_proxy(cx: Cx) {
         proxy.url
     );
     let node = node(&cx, &remote, "").await;
-    node.allow_errors("");
+    node.allow_errors("TLS configuration mismatch");
     node.log_line("TLS configuration mismatch").await;
     assert_eq!(leafs(&node).await.len(), 0);
 }

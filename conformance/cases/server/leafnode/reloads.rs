@@ -19,7 +19,6 @@ async fn each_kind_of_difference(cx: Cx) {
             compression: s2_better, authorization {{ users: [{a}, {b}] }}, remotes: [{remote}] }}"
     );
     let node = cx.server(&config).await;
-    node.allow_errors("Failed to reload");
     joined(&node, 1).await;
     let id = leafs(&node).await[0]["id"].clone();
     for (old, new, field) in [
@@ -61,8 +60,7 @@ async fn secrets_in_urls(cx: Cx) {
         format!("leafnodes {{ remotes: [{{url: '{start}@{host}', {more}}}] }}")
     };
     let node = cx.server(&config("nats://s3cr3t", "hub: false")).await;
-    node.allow_errors("Error ");
-    node.allow_errors("Failed to reload");
+    node.allow_lost_peers();
     let proxy = format!("proxy {{ url: 'http://{host}' }}");
     for refused in [config("nats://s3cr3t", "hub: true"), config("wss://u:s3cr3t", &proxy)] {
         let line = node.reload_refused(&refused).await;

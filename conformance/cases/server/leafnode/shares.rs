@@ -32,7 +32,7 @@ async fn member(cx: &Cx, cluster: &str, others: &[Server], leafnodes: &str, more
         others.first().map(route_to).unwrap_or_default()
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 

@@ -33,7 +33,7 @@ async fn below(cx: &Cx, hubs: &[(&Server, &str)], config: &str) -> Server {
     let block =
         format!("leafnodes {{ listen: '127.0.0.1:-1', remotes: [{}] }}", remotes.join(", "));
     let server = cx.server(&format!("{config}\n{block}")).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     joined(&server, hubs.len()).await;
     server
 }

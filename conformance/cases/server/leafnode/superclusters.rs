@@ -64,7 +64,7 @@ async fn linked(cx: &Cx, name: &str, seed: Option<&Server>, remotes: &str, more:
         seed.map(route_to).unwrap_or_default()
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -389,7 +389,10 @@ async fn a_leaf_node_learns_its_cluster_name(cx: Cx) {
     for name in ["edge", "edge", ""] {
         edges.push(linked(&cx, name, edges.first(), &remote, "").await);
     }
-    edges.iter().for_each(|edge| edge.allow_errors("cluster name"));
+    for edge in &edges {
+        edge.allow_errors("Rejecting connection, cluster name");
+        edge.allow_errors("cluster name from remote server conflicts");
+    }
     meshed(&edges, &[8; 3]).await;
     joined(&hub, 3).await;
     assert_eq!(edges[2].raw().await.info().await["cluster"], "edge");

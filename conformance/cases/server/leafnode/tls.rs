@@ -42,7 +42,7 @@ async fn a_remote_without_a_certificate(cx: Cx) {
     let authority = Authority::new(cx.dir(), "ca");
     let ca = trusts(&authority.ca());
     let hub = hub(&cx, &block(&authority, &HERE, &ca), "").await;
-    hub.allow_errors("");
+    hub.allow_errors("TLS leafnode handshake error");
     let port = port(&hub).await;
     let remote = format!("{{url: 'nats://localhost:{port}', tls {{ {ca}, timeout: 5 }}}}");
     let node = node(&cx, &remote, "").await;
@@ -54,7 +54,7 @@ async fn a_remote_without_a_certificate(cx: Cx) {
         "",
     )
     .await;
-    other.allow_errors("");
+    other.allow_errors("TLS leafnode handshake error");
     other.log_line("TLS leafnode handshake error").await;
 }
 
@@ -75,10 +75,12 @@ async fn certificates_are_names_of_users(cx: Cx) {
                 }
             };
             let hub = hub(&cx, &block, &more).await;
-            hub.allow_errors("");
+            hub.allow_errors("authentication error");
+            hub.allow_errors("TLS leafnode handshake error");
             let url = format!("tls://ignored@127.0.0.1:{}", port(&hub).await);
             let node = node(&cx, &format!("{{url: '{url}', {own}}}"), "").await;
-            node.allow_errors("");
+            node.allow_errors("Leafnode Error 'Authorization Violation'");
+            node.allow_errors("TLS leafnode handshake error");
             if accepted {
                 joined(&hub, 1).await;
                 assert_eq!(leafs(&hub).await[0]["account"], "A");
@@ -104,7 +106,8 @@ async fn the_authority_comes_with_a_reload(cx: Cx) {
         )
     };
     let hub = cx.server(&hub_config(&other)).await;
-    hub.allow_errors("");
+    hub.allow_failed_writes();
+    hub.allow_errors("TLS leafnode handshake error");
     let port = port(&hub).await;
     let node_config = |ca: &str| {
         format!(
@@ -113,7 +116,8 @@ async fn the_authority_comes_with_a_reload(cx: Cx) {
         )
     };
     let node = cx.server(&node_config(&other)).await;
-    node.allow_errors("");
+    node.allow_lost_peers();
+    node.allow_errors("TLS leafnode handshake error");
     node.log_line("TLS leafnode handshake error").await;
     node.reload(&node_config(&ca)).await;
     let from = hub.log().len();
@@ -126,10 +130,10 @@ async fn the_authority_comes_with_a_reload(cx: Cx) {
 async fn the_scheme_asks_for_tls(cx: Cx) {
     let authority = Authority::new(cx.dir(), "ca");
     let hub = hub(&cx, &block(&authority, &HERE, ""), "").await;
-    hub.allow_errors("");
+    hub.allow_errors("TLS leafnode handshake error");
     let remote = format!("{{url: 'tls://127.0.0.1:{}'}}", port(&hub).await);
     let node = node(&cx, &remote, "debug: true").await;
-    node.allow_errors("");
+    node.allow_errors("TLS leafnode handshake error");
     node.log_line("Starting TLS").await;
     node.log_line("TLS leafnode handshake error").await;
 }
@@ -137,7 +141,6 @@ async fn the_scheme_asks_for_tls(cx: Cx) {
 async fn certificates_for_names_only(cx: Cx) {
     let authority = Authority::new(cx.dir(), "ca");
     let hub = hub(&cx, &block(&authority, &["localhost"], ""), "").await;
-    hub.allow_errors("");
     let port = port(&hub).await;
     let ca = trusts(&authority.ca());
     let urls = format!("'tls://localhost:{port}', 'tls://127.0.0.1:{port}'");
@@ -154,7 +157,7 @@ async fn certificates_for_names_only(cx: Cx) {
 async fn a_handshake_that_never_comes(cx: Cx) {
     let authority = Authority::new(cx.dir(), "ca");
     let hub = hub(&cx, &block(&authority, &HERE, "timeout: 2"), "").await;
-    hub.allow_errors("");
+    hub.allow_errors("TLS leafnode handshake error");
     for _ in 0..5 {
         drop(Raw::tcp(([127, 0, 0, 1], port(&hub).await).into()).await);
     }
@@ -187,7 +190,7 @@ async fn hubs_with_other_certificates(cx: Cx) {
             "server_name: {name}\ncluster {{ name: C, listen: '127.0.0.1:-1', routes: [{routes}] }}"
         );
         let hub = hub(&cx, &block(&authority, names, &ca), &cluster).await;
-        hub.allow_errors("");
+        hub.allow_errors("TLS leafnode handshake error");
         hub
     };
     let first = member(&["127.0.0.1"], "").await;
@@ -197,7 +200,7 @@ async fn hubs_with_other_certificates(cx: Cx) {
     let [first, second] = servers;
     let remote = format!("{{url: 'nats://127.0.0.1:{}', tls {{ {ca} }}}}", port(&second).await);
     let node = node(&cx, &remote, "").await;
-    node.allow_errors("");
+    node.allow_errors("TLS leafnode handshake error");
     joined(&node, 1).await;
     joined(&second, 1).await;
     drop(second);
@@ -212,14 +215,14 @@ async fn pinned_keys(cx: Cx) {
     let checks =
         format!("{ca}, verify: true, timeout: 5, pinned_certs: [{:?}]", key_digest(&pinned));
     let hub = hub(&cx, &block(&authority, &HERE, &checks), "").await;
-    hub.allow_errors("");
+    hub.allow_errors("TLS leafnode handshake error");
     let port = port(&hub).await;
     let mut nodes = Vec::new();
     for (name, own) in [("other", other), ("pinned", pinned)] {
         let tls = format!("cert_file: {:?}, key_file: {:?}, {ca}, timeout: 5", own.cert, own.key);
         let remote = format!("{{url: 'tls://localhost:{port}', tls {{ {tls} }}}}");
         let node = node(&cx, &remote, &format!("server_name: {name}")).await;
-        node.allow_errors("");
+        node.allow_errors("TLS leafnode handshake error");
         nodes.push(node);
         hub.log_line("certificate not pinned").await;
     }

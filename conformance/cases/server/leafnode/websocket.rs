@@ -104,7 +104,7 @@ async fn what_the_leaf_node_asks_for(cx: Cx) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("ws://{}/some/path", listener.local_addr().unwrap());
         let node = node(&cx, &format!("{{url: '{url}', {options}}}"), "").await;
-        node.allow_errors("");
+        node.allow_errors("Error soliciting websocket connection");
         let (request, head) = answer(&listener, compressed, unmasked).await;
         assert!(request.starts_with("GET /some/path/leafnode HTTP/1.1\r\n"), "{request}");
         let asks = |what: &str| request.to_lowercase().contains(what);
@@ -118,12 +118,12 @@ async fn what_the_leaf_node_asks_for(cx: Cx) {
 
 async fn ports_that_speak_no_websocket(cx: Cx) {
     let hub = hub(&cx, "", "").await;
-    hub.allow_errors("");
+    hub.allow_errors("Client parser ERROR");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let own = listener.local_addr().unwrap().port();
     for port in [hub.port(), own] {
         let node = node(&cx, &format!("{{url: 'ws://127.0.0.1:{port}'}}"), "").await;
-        node.allow_errors("");
+        node.allow_errors("Error soliciting websocket connection");
         if port == own {
             let (mut stream, _) = listener.accept().await.unwrap();
             stream.write_all(b"something\r\n").await.unwrap();
@@ -141,10 +141,11 @@ async fn users_may_be_for_websocket_only(cx: Cx) {
         )
     };
     let hub = cx.server(&config("LEAFNODE")).await;
-    hub.allow_errors("");
+    hub.allow_failed_writes();
+    hub.allow_errors("authentication error");
     let url = format!("ws://l:l@127.0.0.1:{}", hub.port_of("websocket"));
     let node = node(&cx, &format!("{{url: '{url}'}}"), "").await;
-    node.allow_errors("");
+    node.allow_errors("Leafnode Error 'Authorization Violation'");
     hub.log_line("authentication error").await;
     hub.reload(&config("LEAFNODE, LEAFNODE_WS")).await;
     joined(&node, 1).await;
@@ -194,7 +195,7 @@ async fn with_tls(cx: Cx) {
     let (cert, key) = (own.cert.display(), own.key.display());
     let tls = format!("tls {{ cert_file: '{cert}', key_file: '{key}' }}");
     let hub = hub(&cx, "", &format!("websocket {{ listen: '127.0.0.1:-1', {tls} }}")).await;
-    hub.allow_errors("");
+    hub.allow_errors("websocket: TLS handshake error");
     let url = format!("wss://127.0.0.1:{}", hub.port_of("websocket"));
     let trusting = format!("{{url: '{url}', tls: {{ ca_file: '{}' }}}}", authority.ca().display());
     let node = self::node(&cx, &trusting, "").await;
@@ -202,7 +203,8 @@ async fn with_tls(cx: Cx) {
     passes((&hub, ""), (&node, ""), "foo").await;
     // The scheme asks for TLS as well; nobody knows the authority then.
     let other = self::node(&cx, &format!("{{url: '{url}'}}"), "").await;
-    other.allow_errors("");
+    other.allow_errors("TLS leafnode handshake error");
+    other.allow_errors("Error soliciting websocket connection: connection closed");
     other.log_line("TLS leafnode handshake error").await;
     assert!(!other.log().contains("invalid websocket connection"));
 }

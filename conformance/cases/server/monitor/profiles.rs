@@ -5,6 +5,7 @@ use crate::Cx;
 use crate::cases::sites::with_system;
 use crate::kit::{PATIENCE, Server, eventually, http};
 use data_encoding::BASE64;
+use std::cell::Cell;
 use std::io::Read;
 
 crate::cases! {
@@ -31,23 +32,27 @@ async fn name_the_busy_functions(cx: Cx) {
     let server = cx.server(&with_system("")).await;
     let mut sys = Asker::user(&server, "sys", "sys").await;
     let mut busy = Asker::user(&server, "sys", "sys").await;
-    let mut answered = 0;
+    let answered = Cell::new(0);
     let load = async {
         loop {
             busy.ask("$SYS.REQ.SERVER.PING.SUBSZ", r#"{"subscriptions":true}"#).await;
             busy.ask("$SYS.REQ.SERVER.PING.IDZ", "").await;
-            answered += 1;
+            answered.update(|count| count + 1);
         }
     };
-    let answer = tokio::select! {
-        answer = sys.ask(PROFILEZ, r#"{"name":"cpu","duration":1000000000}"#) => answer,
-        () = load => unreachable!(),
+    // Samples are taken by CPU time, of which a server on a busy machine may get too little in a second.
+    let names_a_function = async || {
+        let answer = sys.ask(PROFILEZ, r#"{"name":"cpu","duration":1000000000}"#).await;
+        assert_eq!(answer["data"]["error"], "");
+        let text = unpacked(answer["data"]["profile"].as_str().unwrap());
+        assert!(text.contains("nanoseconds"));
+        assert!(answered.replace(0) > 2, "other requests do not wait for the profile");
+        text.contains(if cx.on_upstream() { "runtime." } else { "::" })
     };
-    assert!(answered > 2, "other requests do not wait for the profile");
-    assert_eq!(answer["data"]["error"], "");
-    let text = unpacked(answer["data"]["profile"].as_str().unwrap());
-    assert!(text.contains("nanoseconds"));
-    assert!(text.contains(if cx.on_upstream() { "runtime." } else { "::" }), "{text}");
+    tokio::select! {
+        () = eventually(PATIENCE, names_a_function) => {}
+        () = load => unreachable!(),
+    }
 }
 
 async fn wrong_requests_are_explained(cx: Cx) {

@@ -115,7 +115,7 @@ async fn pools_of_routes(cx: Cx) {
                  cluster {{ name: C, listen: '127.0.0.1:-1', routes: [{routes}], {settings} }}"
             );
             let server = cx.server(&config).await;
-            server.allow_errors("Error ");
+            server.allow_lost_peers();
             servers.push(server);
         }
         formed(&servers).await;
@@ -147,7 +147,9 @@ async fn permissions_of_routes(cx: Cx) {
     let first = cx.server(&config("", permissions)).await;
     let second = cx.server(&config(&route_to(&first), "")).await;
     let servers = [first, second];
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    for server in &servers {
+        server.allow_lost_peers();
+    }
     formed(&servers).await;
     let (import, export) =
         (json!({"allow": ["foo"]}), json!({"allow": ["*"], "deny": ["foo", "nats"]}));
@@ -161,7 +163,7 @@ async fn permissions_of_routes(cx: Cx) {
 
 async fn the_cluster_as_configured(cx: Cx) {
     let other = cx.server(CLUSTER).await;
-    other.allow_errors("Error ");
+    other.allow_lost_peers();
     let port = other.port_of("cluster");
     let config = |routes: &str| {
         format!(
@@ -171,7 +173,7 @@ async fn the_cluster_as_configured(cx: Cx) {
     };
     let known = format!("'nats://127.0.0.1:{port}'");
     let server = cx.server(&config(&known)).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let own = server.port_of("cluster");
     let shown = async || server.varz().await["cluster"].clone();
     let expected = json!({
@@ -200,7 +202,7 @@ async fn leaf_nodes_as_configured(cx: Cx) {
                 remotes: [{ url: 'nats://ivan:pwd@127.0.0.1:1', account: acc }] }",
         )
         .await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let varz = server.varz().await;
     assert_eq!(varz["cluster"]["name"], Value::Null, "{varz}");
     let leaf = &varz["leaf"];
@@ -230,7 +232,9 @@ async fn leaf_connections(cx: Cx) {
                 {{ account: B, url: 'nats://b:b@127.0.0.1:{port}' }}] }}"
         ))
         .await;
-    [&hub, &spoke].iter().for_each(|server| server.allow_errors("Error "));
+    for server in [&hub, &spoke] {
+        server.allow_lost_peers();
+    }
     let leafs = async |query: &str| {
         let leafz = spoke.json(&format!("/leafz{query}")).await;
         leafz["leafs"].as_array().cloned().unwrap_or_default()

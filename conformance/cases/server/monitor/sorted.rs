@@ -118,7 +118,10 @@ async fn closed_ones_sorted_by_time(cx: Cx) {
 async fn closed_ones_sorted_by_reason(cx: Cx) {
     crate::exercises!("gap_areas", "10.3");
     let server = cx.server("no_system_account: true\nmax_payload: 100").await;
-    server.allow_errors("");
+    for line in ["maximum payload exceeded", "maximum control line exceeded", "Client parser ERROR"]
+    {
+        server.allow_errors(line);
+    }
     for i in 0..20 {
         let mut c = active(&server).await;
         match i % 4 {

@@ -43,7 +43,8 @@ async fn subscriptions_get_what_they_may(cx: Cx) {
     let users = "authorization { users: [{ user: user, password: pass,
         permissions: { subscribe: [foo, bar, baz, 'foo.>'] } }] }";
     let server = broker(&cx, users).await;
-    server.allow_errors("mid:");
+    server.allow_errors(r#"Subscription Violation - Subject "other""#);
+    server.allow_errors("a wildcard must be a whole level");
     let hello = crate::cases::mqtt::Hello::new("me").user("user", "pass");
     let (mut client, _) = hello.connect(&server).await;
     // The last one is no filter.

@@ -23,7 +23,7 @@ fn jetstream(folder: &str, domain: &str) -> String {
 
 async fn start(cx: &Cx, name: &str, options: &str, more: &str) -> Server {
     let server = cx.server(&format!("server_name: {name}\n{}{more}", mqtt(options))).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -108,7 +108,7 @@ async fn mappings_lead_to_the_hub(cx: Cx) {
         jetstream("leaf", "LEAF"), mqtt("js_api_timeout: '2s'"))
     };
     let leaf = cx.server(&config("")).await;
-    leaf.allow_errors("Error ");
+    leaf.allow_lost_peers();
     joined(&leaf, 2).await;
     let user = |name| Hello::new("").user(name, "x");
     for (server, name) in [(&leaf, "l"), (&hub, "h")] {
@@ -124,8 +124,14 @@ async fn topics_that_leaf_nodes_cannot_carry(cx: Cx) {
     const LONGEST: usize = nats_server::base::limits::MQTT_SUBJECT_MAX;
     let hub = hub(&cx, "HUB").await;
     let leaf = leaf(&cx, &hub, "leaf", "", &jetstream("leaf", "LEAF")).await;
-    hub.allow_errors("");
-    leaf.allow_errors("");
+    for line in [
+        "character not supported for MQTT topics",
+        "invalid null character in topic",
+        "invalid utf8 for topic",
+        "wildcards not allowed in publish's topic",
+    ] {
+        leaf.allow_errors(line);
+    }
     let mut sub = hub.raw_connected().await;
     sub.send("SUB * 1\r\nSUB a.> 2\r\n").await;
     told(&leaf, "a.>", true).await;

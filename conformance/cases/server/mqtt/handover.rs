@@ -17,7 +17,7 @@ crate::cases! {
 }
 
 fn other(cx: &Cx) -> Cx {
-    Cx::new(cx.target().other().unwrap_or_else(|why| panic!("{why}")))
+    Cx::new(cx.target().other_or_skip())
 }
 
 /// Publishes with QoS 2 and packet identifier 9, without the PUBREL.
@@ -74,8 +74,8 @@ async fn a_live_session_goes_there_and_back(cx: Cx) {
         let remote = url(&hub, "").await;
         let config = format!("server_name: leaf\nleafnodes {{ remotes: [{{url: '{remote}'}}] }}");
         let leaf = leaf.server(&(mqtt("js_domain: HUB") + &config)).await;
-        hub.allow_errors("Error ");
-        leaf.allow_errors("Error ");
+        hub.allow_lost_peers();
+        leaf.allow_lost_peers();
         joined(&leaf, 1).await;
         let mut sub = persistent(&hub, "sub", false).await;
         sub.subscribe(&[("lamp", 1)]).await;

@@ -29,8 +29,8 @@ crate::cases! {
 /// Sends each of these on a connection of its own, connected if `connected`. The server logs what is
 /// wrong, answers with `code` if that is to be, and closes.
 async fn refused(server: &Server, connected: bool, cases: &[(&[u8], &str, Option<u8>)]) {
-    server.allow_errors("mid:");
     for (bytes, problem, code) in cases {
+        server.allow_errors(problem);
         let from = server.log().len();
         let mut client = match connected {
             true => Client::connect(server, "wrong").await,
@@ -238,6 +238,10 @@ async fn lengths_that_are_wrong(cx: Cx) {
     );
     let server = broker(&cx, "").await;
     let beyond = [&b"\x30\x02"[..], &text("a".repeat(64))].concat();
+    let too_short = match cx.on_upstream() {
+        true => "invalid remaining length 2 for PUBLISH packet",
+        false => "error reading topic: unexpected EOF",
+    };
     refused(
         &server,
         true,
@@ -249,7 +253,7 @@ async fn lengths_that_are_wrong(cx: Cx) {
             (b"\x70\x03\0\x01\0", "invalid remaining length 3 for packet type 70", None),
             (b"\x30\xff\xff\xff\xff", "malformed variable int", None),
             (b"\xf0\0", "received unknown packet type 15", None),
-            (&beyond, "", None),
+            (&beyond, too_short, None),
         ],
     )
     .await;

@@ -33,7 +33,17 @@ async fn topics_are_checked(cx: Cx) {
             publish: [foo], subscribe: { allow: [foo], deny: ['$MQTT.sub.>'] } } }
     ] }";
     let server = broker(&cx, users).await;
-    server.allow_errors("mid:");
+    for line in [
+        r#"Publish Violation - Subject "foo.baz""#,
+        r#"Publish Violation - Subject "$MQTT.msgs.foo.bar""#,
+        r#"Subscription Violation - Subject "foo"#,
+        r#"Subscription Violation - Subject "$MQTT.sub."#,
+        r#"Unable to create subscription for JetStream consumer on "foo""#,
+        "topics under $MQTT/ are reserved",
+        "a wildcard must be a whole level",
+    ] {
+        server.allow_errors(line);
+    }
     let (mut sub, _) = Hello::new("sub").user("mqtt", "pass").keep().connect(&server).await;
     let filters = [
         ("foo/+", 1),
@@ -75,7 +85,13 @@ async fn the_servers_subjects_are_no_way_around(cx: Cx) {
         { user: attacker, password: pass, permissions: { publish: ['foo.>'], subscribe: { deny: ['secret.>'] } } }
     ] }";
     let server = broker(&cx, users).await;
-    server.allow_errors("mid:");
+    for line in [
+        r#"Publish Violation - Subject "$MQTT.JSA.fakenode."#,
+        r#"Subscription Violation - Subject "secret.>""#,
+        "topics under $MQTT/ are reserved",
+    ] {
+        server.allow_errors(line);
+    }
     let mut attacker = connect(&server, "attacker", "attacker").await;
     for filter in ["secret/#", "$MQTT/#", "$MQTT/msgs/secret/#"] {
         assert_eq!(attacker.subscribe(&[(filter, 0)]).await, [0x80], "{filter}");

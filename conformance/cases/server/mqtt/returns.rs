@@ -56,7 +56,7 @@ async fn a_star_in_a_topic_reveals_no_retained_message(cx: Cx) {
 async fn a_refused_subscription_keeps_its_messages(cx: Cx) {
     crate::exercises!("gap_areas", "6.1");
     let server = cx.server(&users("t")).await;
-    server.allow_errors("ubscri");
+    server.allow_errors(r#"Subscription Violation - Subject "t""#);
     let device = |user| Hello::new("device").keep().user(user, "p").connect(&server);
     let (mut client, _) = device("all").await;
     client.subscribe(&[("t", 1)]).await;

@@ -60,7 +60,7 @@ async fn a_takeover_publishes_the_will(cx: Cx) {
 
 async fn blanks_and_stars_are_ordinary(cx: Cx) {
     let server = broker(&cx, "").await;
-    server.allow_errors("mid:");
+    server.allow_errors("character not supported for MQTT topics");
     let mut client = Client::connect(&server, "me").await;
     let granted = client.subscribe(&[("s/*", 0), ("Living Room", 0)]).await;
     client.publish(0, "s/x", "matched").await;

@@ -28,7 +28,7 @@ async fn pair(cx: &Cx, of_b: &str) -> [Server; 2] {
     let first = cx.server(&config("A", None, of_b)).await;
     let second = cx.server(&config("B", Some(&first), of_b)).await;
     let servers = [first, second];
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    servers.iter().for_each(Server::allow_lost_peers);
     formed(&servers).await;
     servers
 }

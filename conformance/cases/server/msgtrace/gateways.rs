@@ -109,7 +109,7 @@ async fn to_two_clusters(cx: Cx) {
                 with_system(A)
             ))
             .await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         known.push((name, port(&server).await));
         servers.push(server);
     }
@@ -146,7 +146,7 @@ async fn a_cluster_that_does_not_trace(cx: Cx) {
     let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let block = gateway("A", &[("old", old.local_addr().unwrap().port())], "");
     let server = cx.server(&(block + &with_system(A))).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let mut old = called(&old, "old", json!({"proto": 2})).await;
     peers::settle(&mut old).await;
     let mut near = listener(&server, "a", &["foo"]).await;

@@ -43,7 +43,9 @@ async fn the_leader_reports(cx: Cx) {
     let all = cluster_with(&cx, 3, "max_file_store: 1GB", &(gateway("C", &[], "") + &system)).await;
     let far = cx.server(&(gateway("D", &[("C", port(all.server(0)).await)], "") + &system)).await;
     connected(&far, 1, 3).await;
-    (0..3).for_each(|at| all.server(at).allow_errors("Error connecting to"));
+    for at in 0..3 {
+        all.server(at).allow_lost_peers();
+    }
     let js = all.js(0).await;
     let config = stream("S", 3, json!({}));
     eventually(ELECTION, async || js.poll("STREAM.CREATE.S", config.clone()).await.is_some()).await;

@@ -28,7 +28,7 @@ async fn member(cx: &Cx, name: &str, first: Option<&Server>, more: &str) -> Serv
         "server_name: {name}\ncluster {{ name: C, listen: '127.0.0.1:-1', routes: [{routes}] }}\n{more}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -47,7 +47,7 @@ async fn spoke(
             {{ url: 'nats://{login}127.0.0.1:{port}'{account} }}] }}\n{more}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -120,7 +120,7 @@ async fn servers_that_do_not_trace(cx: Cx) {
     let config =
         "cluster { name: C, listen: '127.0.0.1:-1' }\nleafnodes { listen: '127.0.0.1:-1' }";
     let server = cx.server(config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let mut route = other_server(&server, "old").await;
     introduce(&mut route, "old", json!({})).await;
     route.send("RS+ $G foo\r\n").await;
@@ -161,7 +161,7 @@ async fn to_leaf_nodes_and_back(cx: Cx) {
     let hub = "server_name: A\naccounts { A { users: [{ user: a, password: pwd }] } }\n\
                leafnodes { listen: '127.0.0.1:-1' }";
     let hub = cx.server(hub).await;
-    hub.allow_errors("Error ");
+    hub.allow_lost_peers();
     let accounts = |name: &str, user: &str| {
         format!("accounts {{ {name} {{ users: [{{ user: {user}, password: pwd }}] }} }}")
     };
@@ -218,7 +218,7 @@ async fn services_behind_a_leaf_node(cx: Cx) {
             imports: [{ service: { account: B, subject: bar }, to: baz }] } }
         leafnodes { listen: '127.0.0.1:-1' }";
     let hub = cx.server(hub).await;
-    hub.allow_errors("Error ");
+    hub.allow_lost_peers();
     let leaf = spoke(&cx, "S2", &hub, ("d:pwd@", ""), "").await;
     let mut service = user(&hub, "a", "ServiceA").await;
     service.send("SUB * group 1\r\n").await;
@@ -258,7 +258,7 @@ async fn services_on_a_leaf_node(cx: Cx) {
         B { users: [{ user: b, password: pwd }], imports: [{ service: { account: A, subject: bar }, to: baz }] } }
         leafnodes { listen: '127.0.0.1:-1' }";
     let hub = cx.server(hub).await;
-    hub.allow_errors("Error ");
+    hub.allow_lost_peers();
     let accounts = "accounts { A { users: [{ user: a, password: pwd }] } }";
     let leaf = spoke(&cx, "S2", &hub, ("a:pwd@", "A"), accounts).await;
     let mut service = user(&leaf, "a", "ServiceA").await;
@@ -298,7 +298,7 @@ async fn streams_and_leaf_nodes(cx: Cx) {
         let (above, below) = if on_hub { (sharing, other) } else { (other, sharing) };
         let config = format!("server_name: S1\nleafnodes {{ listen: '127.0.0.1:-1' }}\n{above}");
         let hub = cx.server(&config).await;
-        hub.allow_errors("Error ");
+        hub.allow_lost_peers();
         let remote = if on_hub { ("a:pwd@", "X") } else { ("x:pwd@", "A") };
         let leaf = spoke(&cx, "S2", &hub, remote, below).await;
         let (far, near) = if on_hub { (&hub, &leaf) } else { (&leaf, &hub) };
@@ -338,11 +338,12 @@ async fn traces_of_requests_come_back(cx: Cx) {
     };
     let first = |answers: &str| format!("server_name: A\n{} }}", config(answers));
     let own = cx.server(&first(", \"_R_.>\"")).await;
-    own.allow_errors("Error ");
+    own.allow_errors("Route Error 'Permissions Violation for Publish");
+    own.allow_lost_peers();
     let routes = format!("routes: [{}] }}", route_to(&own));
     let second = |answers: &str| format!("server_name: B\n{}{routes}", config(answers));
     let other = cx.server(&second(", \"_R_.>\"")).await;
-    other.allow_errors("Error ");
+    other.allow_lost_peers();
     other.allow_errors("Publish Violation");
     let servers = [own, other];
     formed(&servers).await;

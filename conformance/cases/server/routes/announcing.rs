@@ -29,7 +29,7 @@ crate::cases! {
 /// A server that advertises `<name>:1` to clients, and `<name>:2` to those over WebSocket.
 async fn advertising(cx: &Cx, name: &str, seed: Option<&Server>) -> Server {
     let server = cx.server(&advertising_config(name, seed)).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -156,7 +156,7 @@ async fn calling(cx: &Cx, [route, gateway, hub]: [u16; 3], option: &str) -> Serv
         superclusters::gateway("A", &[("B", gateway)], "")
     );
     let server = cx.server(&config).await;
-    server.allow_errors("[ERR]");
+    server.allow_lost_peers();
     server
 }
 
@@ -194,7 +194,11 @@ async fn every_third_reconnect_is_reported(cx: Cx) {
     ] {
         others.push(cx.server(&config).await);
     }
-    others.iter().for_each(|other| other.allow_errors("[ERR]"));
+    for other in &others {
+        other.allow_lost_peers();
+        other.allow_errors("but gateway is not configured");
+        other.allow_errors(r#"Unknown account "SYS" for remote subject"#);
+    }
     let server = calling(&cx, ports, "reconnect_error_reports").await;
     superclusters::connected(&server, 1, 1).await;
     crate::cases::leafs::joined(&server, 1).await;
@@ -220,7 +224,7 @@ async fn insecure_tls_is_warned_of(cx: Cx) {
         (format!("gateway {{ name: A, {listen}, {tls} }}"), "gateways"),
     ] {
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         server
             .log_line(&format!(
                 "[WRN] TLS certificate chain and hostname of solicited {links} will not be verified"

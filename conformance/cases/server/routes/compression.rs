@@ -24,7 +24,7 @@ async fn member(cx: &Cx, name: &str, routes: &str, block: &str) -> Server {
          routes: [{routes}], {block} }}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -132,7 +132,7 @@ async fn slow_routes_are_compressed_more(cx: Cx) {
         )
     };
     let b = cx.server(&config("'100ms', '200ms', '300ms'")).await;
-    b.allow_errors("Error ");
+    b.allow_lost_peers();
     for (rtt, level) in
         [(0, "s2_uncompressed"), (150, "s2_fast"), (250, "s2_better"), (350, "s2_best")]
     {
@@ -156,7 +156,7 @@ async fn a_server_that_says_nothing(cx: Cx) {
         listener.local_addr().unwrap()
     );
     let server = cx.server(&config).await;
-    server.allow_errors("");
+    server.allow_lost_peers();
     let (mut silent, _) = listener.accept().await.unwrap();
     let mut said = Vec::new();
     let closed = tokio::time::timeout(Duration::from_secs(3), silent.read_to_end(&mut said)).await;

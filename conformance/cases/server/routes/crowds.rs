@@ -23,7 +23,7 @@ async fn member(cx: &Cx, name: &str, port: &str, routes: &str, block: &str) -> S
          cluster {{ name: C, listen: '127.0.0.1:{port}', routes: [{routes}], {block} }}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -131,7 +131,9 @@ async fn a_server_without_pools_gets_them(cx: Cx) {
     let pools = "pool_size: 3, accounts: [A]";
     let second = member(&cx, "b", "-1", &known, pools).await;
     let third = member(&cx, "c", "-1", &known, pools).await;
-    [&first, &second, &third].iter().for_each(|server| server.allow_errors("dedicated route"));
+    for server in [&first, &second, &third] {
+        server.allow_errors(r#"Not possible to have a dedicated route for account "A""#);
+    }
     let has = async |server: &Server, count: usize| {
         eventually(PATIENCE, async || routes(server).await.len() == count).await;
     };
@@ -141,7 +143,7 @@ async fn a_server_without_pools_gets_them(cx: Cx) {
     has(&third, 5).await;
     drop(first);
     let first = member(&cx, "a", &port, "", pools).await;
-    first.allow_errors("");
+    first.allow_errors(r#"Not possible to have a dedicated route for account "A""#);
     for server in [&first, &second, &third] {
         has(server, 8).await;
     }
@@ -154,7 +156,7 @@ async fn pauses_become_longer(cx: Cx) {
         "debug: true\ncluster {{ name: C, listen: '127.0.0.1:-1', pool_size: 1, routes: [{known}], connect_backoff: true }}"
     );
     let server = cx.server(&format!("no_sys_acc: true\n{config}")).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let mut times = Vec::new();
     for attempt in 1..=3 {
         server.log_line(&format!("Error trying to connect to route (attempt {attempt})")).await;

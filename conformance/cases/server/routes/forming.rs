@@ -24,7 +24,7 @@ async fn member(cx: &Cx, name: &str, routes: &str, more: &str) -> Server {
         "server_name: {name}\ncluster {{ name: C, listen: '127.0.0.1:-1', routes: [{routes}] }}\n{more}\n"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -59,7 +59,7 @@ async fn servers_call_each_other(cx: Cx) {
     };
     let servers =
         [cx.server(&config("a", one, other)).await, cx.server(&config("b", other, one)).await];
-    servers.iter().for_each(|server| server.allow_errors("Error "));
+    servers.iter().for_each(Server::allow_lost_peers);
     formed(&servers).await;
     for server in &servers {
         let mut sub = server.raw_connected().await;
@@ -94,7 +94,7 @@ async fn announced_addresses(cx: Cx) {
         listener.local_addr().unwrap()
     );
     let c = cx.server(&config).await;
-    c.allow_errors("");
+    c.allow_lost_peers();
     // The server that already was in the cluster calls the new one there.
     tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
     drop(b);
@@ -129,14 +129,14 @@ async fn clients_know_the_servers_that_are_there(cx: Cx) {
 
 async fn configured_names_win(cx: Cx) {
     let unnamed = cx.server("server_name: a\ncluster { listen: '127.0.0.1:-1' }").await;
-    unnamed.allow_errors("");
+    unnamed.allow_lost_peers();
     assert!(!unnamed.varz().await["cluster"]["name"].to_string().is_empty());
     let named = format!(
         "server_name: b\ncluster {{ name: AAAA, listen: '127.0.0.1:-1', routes: [{}] }}",
         route_to(&unnamed)
     );
     let named = cx.server(&named).await;
-    named.allow_errors("");
+    named.allow_lost_peers();
     eventually(PATIENCE, async || {
         remotes(&named).await.len() == 1 && remotes(&unnamed).await.len() == 1
     })
@@ -146,9 +146,11 @@ async fn configured_names_win(cx: Cx) {
 
 async fn names_of_servers_are_unique(cx: Cx) {
     let a = member(&cx, "same", "", "").await;
-    a.allow_errors("");
+    a.allow_errors(r#"Remote server has a duplicate name: "same""#);
+    a.allow_errors("processRemoteSub Parse Error");
     let b = member(&cx, "same", &route_to(&a), "").await;
-    b.allow_errors("");
+    b.allow_errors(r#"Remote server has a duplicate name: "same""#);
+    b.allow_errors("processRemoteSub Parse Error");
     a.log_line("Remote server has a duplicate name: \"same\"").await;
     assert_eq!(remotes(&a).await.len(), 0);
 }
@@ -165,20 +167,23 @@ async fn a_lost_server_is_called_again(cx: Cx) {
     drop(b);
     eventually(PATIENCE, async || remotes(&c).await.len() == 1).await;
     let b = cx.server(&config).await;
-    b.allow_errors("Error ");
+    b.allow_lost_peers();
     formed(&[a, b, c]).await;
 }
 
 async fn clusters_of_other_names_stay_apart(cx: Cx) {
     let a = member(&cx, "a", "", "").await;
-    a.allow_errors("");
+    a.allow_errors("Rejecting connection, cluster name");
+    a.allow_errors("cluster name from remote server conflicts");
     assert_eq!(a.varz().await["cluster"]["name"], "C");
     let other = format!(
         "server_name: b\ncluster {{ name: D, listen: '127.0.0.1:-1', routes: [{}] }}",
         route_to(&a)
     );
     let other = cx.server(&other).await;
-    other.allow_errors("");
+    other.allow_lost_peers();
+    other.allow_errors("Rejecting connection, cluster name");
+    other.allow_errors("cluster name from remote server conflicts");
     a.log_line("Rejecting connection, cluster name \"D\" does not match \"C\"").await;
     assert_eq!((remotes(&a).await.len(), remotes(&other).await.len()), (0, 0));
     let unnamed = cx.server("cluster { listen: '127.0.0.1:-1' }").await;

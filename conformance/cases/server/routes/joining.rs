@@ -30,7 +30,7 @@ async fn member(cx: &Cx, name: &str, routes: &str, block: &str) -> Server {
          routes: [{routes}], {block} }}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     server
 }
 
@@ -73,7 +73,10 @@ async fn certificates_without_addresses(cx: Cx) {
     let second = cx.server(&config("b", "localhost")).await;
     let third = cx.server(&config("c", "localhost")).await;
     // Servers tell each other only their addresses, and try those, too.
-    [&first, &second, &third].iter().for_each(|server| server.allow_errors(""));
+    for server in [&first, &second, &third] {
+        server.allow_lost_peers();
+        server.allow_errors("TLS route handshake error");
+    }
     let reloaded = config("b", "127.0.0.1");
     let servers = [first, second, third];
     formed(&servers).await;
@@ -107,7 +110,14 @@ async fn certificates_of_known_servers(cx: Cx) {
                  routes: [{routes}], {tls} }}"
             );
             let server = cx.server(&config).await;
-            server.allow_errors("");
+            server.allow_lost_peers();
+            for line in [
+                "authentication error",
+                "Route Error 'Authorization Violation'",
+                "TLS route handshake error",
+            ] {
+                server.allow_errors(line);
+            }
             servers.push(server);
         }
         match joins {
@@ -124,7 +134,7 @@ async fn certificates_of_known_servers(cx: Cx) {
 async fn a_wrong_password_is_tried_calmly(cx: Cx) {
     let login = "authorization { user: me, password: correct, timeout: 5 }";
     let a = member(&cx, "a", "", &format!("pool_size: 4, {login}")).await;
-    a.allow_errors("");
+    a.allow_errors("authentication error");
     let port = a.port_of("cluster");
     let config = |password: &str| {
         format!(
@@ -133,7 +143,8 @@ async fn a_wrong_password_is_tried_calmly(cx: Cx) {
         )
     };
     let b = cx.server(&config("wrong")).await;
-    b.allow_errors("");
+    b.allow_lost_peers();
+    b.allow_errors("Route Error 'Authorization Violation'");
     let refused = || a.log().matches("authentication error").count();
     eventually(PATIENCE, async || refused() > 0).await;
     never(Duration::from_secs(2), async || refused() > 10).await;
@@ -204,7 +215,7 @@ async fn a_server_that_answers_first(cx: Cx) {
          compression: off, ping_interval: '100ms', ping_max: 50, routes: ['nats://127.0.0.1:{port}'] }}"
     );
     let server = cx.server(&config).await;
-    server.allow_errors("");
+    server.allow_lost_peers();
     let (stream, _) = listener.accept().await.unwrap();
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
@@ -242,13 +253,14 @@ async fn names_are_agreed_on(cx: Cx) {
             ))
             .await;
         let servers = [a, b];
-        servers.iter().for_each(|server| server.allow_errors(""));
+        servers.iter().for_each(Server::allow_lost_peers);
         formed(&servers).await;
         assert_eq!(servers[0].raw().await.info().await["cluster"], "ZZZZZZ");
     }
 }
 
 async fn over_ipv6(cx: Cx) {
+    crate::kit::needs_ipv6();
     let port = free_port();
     let config = format!("no_sys_acc: true\ncluster {{ name: C, host: '::1', port: {port} }}");
     let server = cx.server(&config).await;
@@ -260,7 +272,8 @@ async fn over_ipv6(cx: Cx) {
 async fn a_server_without_tls(cx: Cx) {
     let tls = tls(&Authority::new(cx.dir(), "ca"), &["localhost"], "timeout: 0.25");
     let server = member(&cx, "a", "", &tls).await;
-    server.allow_errors("TLS");
+    server.allow_errors("TLS route handshake error");
+    server.allow_errors("TLS handshake timeout");
     let mut raw = Raw::tcp(([127, 0, 0, 1], server.port_of("cluster")).into()).await;
     let _ = raw.try_send("CONNECT {}\r\n").await;
     server.log_line("TLS route handshake error").await;

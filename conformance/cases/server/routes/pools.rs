@@ -31,7 +31,7 @@ async fn servers(cx: &Cx, settings: &[&str], more: &str) -> Vec<Server> {
              cluster {{ name: C, listen: '127.0.0.1:-1', routes: [{routes}], {settings} }}"
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         servers.push(server);
     }
     formed(&servers).await;
@@ -128,8 +128,10 @@ async fn accounts_that_only_one_server_gives_a_route(cx: Cx) {
     };
     let one = cx.server(&config("A", "")).await;
     let other = cx.server(&config("B", &route_to(&one))).await;
-    one.allow_errors("");
-    other.allow_errors("");
+    one.allow_lost_peers();
+    one.allow_errors("No route for account");
+    other.allow_lost_peers();
+    other.allow_errors("No route for account");
     one.log_line("No route for account \"B\"").await;
 }
 

@@ -55,12 +55,10 @@ impl Seeded {
         let config = self.config(self.servers.len(), block);
         let server = cx.launch().config(&config).start_as(target).await;
         // The servers disagree until all have reloaded.
-        for expected in [
-            "Error ",
-            "No route for account",
-            "Not possible to have a dedicated",
-            "Invalid route pool index",
-        ] {
+        server.allow_lost_peers();
+        for expected in
+            ["No route for account", "Not possible to have a dedicated", "Invalid route pool index"]
+        {
             server.allow_errors(expected);
         }
         self.servers.push(server);
@@ -384,9 +382,12 @@ async fn a_route_to_a_server_that_called_first(cx: Cx) {
     cluster.servers[0].reload(&cluster.config(0, "").replace("routes: []", &routes)).await;
     cluster.servers[0].log_line("Duplicate Route").await;
     stays_quiet(&cluster.servers[0], "Route connection created").await;
-    cluster.servers.remove(1).allow_errors("[ERR]");
+    cluster.servers[1].allow_lost_peers();
+    cluster.servers[1].allow_errors("Not possible to have a dedicated route for account");
+    drop(cluster.servers.remove(1));
     cluster.servers.push(cx.server(&old.replace(&route_to(&cluster.servers[0]), "")).await);
-    cluster.servers[1].allow_errors("[ERR]");
+    cluster.servers[1].allow_lost_peers();
+    cluster.servers[1].allow_errors("Not possible to have a dedicated route for account");
     meshed(&cluster.servers, &[1; 2]).await;
     stays_quiet(&cluster.servers[0], "Route connection created").await;
     all_hear_once(&mut cluster.ring("a").await).await;

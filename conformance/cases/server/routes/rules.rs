@@ -25,7 +25,8 @@ async fn hashed_passwords(cx: Cx) {
         "server_name: a\ncluster {{ name: C, listen: '127.0.0.1:-1', authorization {{ user: r, password: '{hash}' }} }}"
     );
     let first = cx.server(&first).await;
-    first.allow_errors("");
+    first.allow_lost_peers();
+    first.allow_errors("authentication error");
     let second = |name: &str, password: &str| {
         let port = first.port_of("cluster");
         format!(
@@ -33,10 +34,11 @@ async fn hashed_passwords(cx: Cx) {
         )
     };
     let wrong = cx.server(&second("b", "wrong")).await;
-    wrong.allow_errors("");
+    wrong.allow_lost_peers();
+    wrong.allow_errors("Route Error 'Authorization Violation'");
     wrong.log_line("Authorization Violation").await;
     let right = cx.server(&second("c", "pw")).await;
-    right.allow_errors("Error ");
+    right.allow_lost_peers();
     formed(&[first, right]).await;
 }
 
@@ -56,7 +58,7 @@ async fn permissions_of_routes(cx: Cx) {
         cluster { name: C, listen: '127.0.0.1:-1', permissions {
             import { allow: ['imp.*'], deny: [imp.bar] }, export { allow: ['exp.*'], deny: [exp.bar] } } }";
     let server = cx.server(config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let mut other = other_server(&server, "other").await;
     assert_eq!(other.last_info()["import"], json!({"allow": ["imp.*"], "deny": ["imp.bar"]}));
     introduce(&mut other, "other", json!({})).await;
@@ -102,7 +104,7 @@ async fn silent_servers_are_closed(cx: Cx) {
     let config = "no_sys_acc: true
         cluster { name: C, listen: '127.0.0.1:-1', ping_interval: '50ms', ping_max: 2 }";
     let server = cx.server(config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let mut other = route(&server, "other").await.manual_pongs();
     let sent = other.read_to_close().await;
     assert!(sent.contains("PING\r\n") && sent.contains("-ERR 'Stale Connection'"), "{sent:?}");

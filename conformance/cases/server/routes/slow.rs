@@ -31,7 +31,7 @@ async fn a_server_that_stopped_reading(cx: Cx) {
              write_deadline: '1s', write_timeout: {policy} }}"
         );
         let server = cx.server(&config).await;
-        server.allow_errors("Error ");
+        server.allow_lost_peers();
         let mut other = route(&server, "other").await;
         other.send("RS+ $G foo\r\n").await;
         settle(&mut other).await;
@@ -47,7 +47,7 @@ async fn a_server_that_stopped_reading(cx: Cx) {
 async fn a_server_that_catches_up(cx: Cx) {
     let config = CLUSTER.replace("listen", "write_deadline: '1s', listen");
     let server = cx.server(&config).await;
-    server.allow_errors("Error ");
+    server.allow_lost_peers();
     let mut other = route(&server, "other").await;
     other.send("RS+ $G foo\r\n").await;
     settle(&mut other).await;

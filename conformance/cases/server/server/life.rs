@@ -87,7 +87,7 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
 /// Whatever comes in, others are served, and the end is in order.
 async fn nonsense_from_many_sides(cx: Cx) {
     let mut server = cx.server("").await;
-    server.allow_errors("");
+    server.allow_errors("Client parser ERROR");
     let mut bystander = server.raw_connected().await;
     let mut open = Vec::new();
     for seed in 0..150 {

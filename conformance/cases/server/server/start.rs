@@ -315,6 +315,7 @@ async fn ports_the_system_chose(cx: Cx) {
 
 /// `0.0.0.0`, which is where a server listens unless told otherwise, takes IPv6 as well as IPv4.
 async fn everywhere_is_ipv6_too(cx: Cx) {
+    crate::kit::needs_ipv6();
     crate::exercises!("config_keys", "top|host");
     for host in ["0.0.0.0", "::"] {
         let server = cx.server(&format!("host: '{host}', port: -1, http_port: -1")).await;

@@ -45,7 +45,7 @@ async fn compressed_messages_come_in_several_frames(cx: Cx) {
 
 async fn damaged_compression_is_refused(cx: Cx) {
     let server = super::server(&cx, "compression: true", "").await;
-    server.allow_errors("corrupt");
+    server.allow_errors("read error: flate: corrupt input");
     let mut c = Opening::new().compressed().connect(&server).await;
     let mut packed = deflate(b"PING\r\n");
     *packed.last_mut().unwrap() ^= 0xff;

@@ -21,7 +21,12 @@ async fn clients_learn_why_they_are_closed(cx: Cx) {
         "max_payload: 10, max_control_line: 100, max_subscriptions: 1",
     )
     .await;
-    for text in ["authentication error", "maximum", "invalid client protocol"] {
+    for text in [
+        "authentication error",
+        "maximum payload exceeded",
+        "maximum control line exceeded",
+        "invalid client protocol",
+    ] {
         server.allow_errors(text);
     }
     let user = json!({"user": "a", "pass": "b"});

@@ -99,7 +99,7 @@ async fn a_closing_frame_is_answered(cx: Cx) {
 /// The server must say this in its log, and close.
 async fn refused(cx: &Cx, compressed: bool, bytes: &[u8], problem: &str) {
     let server = super::server(cx, "compression: true", "").await;
-    server.allow_errors("read error");
+    server.allow_errors(&format!("read error: {problem}"));
     let opening = Opening::new();
     let opening = if compressed { opening.compressed() } else { opening };
     let mut c = opening.connect(&server).await;
@@ -162,7 +162,7 @@ async fn wrong_frames_end_the_connection(cx: Cx) {
 
 async fn what_came_before_a_wrong_frame_is_delivered(cx: Cx) {
     let server = super::server(&cx, "", "").await;
-    server.allow_errors("read error");
+    server.allow_errors("read error: mask bit missing");
     let mut listener = server.raw_connected().await;
     listener.send("SUB foo 1\r\n").await;
     listener.flush().await;

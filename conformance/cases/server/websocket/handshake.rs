@@ -164,7 +164,7 @@ async fn the_time_limit_ends_with_the_request(cx: Cx) {
     // This comes after the time limit.
     c.expect("PING\r\n").await;
     // A client that does not ask is not waited for.
-    server.allow_errors("timeout");
+    server.allow_errors("websocket: handshake error from");
     let addr = std::net::SocketAddr::from(([127, 0, 0, 1], server.port_of("websocket")));
     let mut silent = crate::kit::Raw::tcp(addr).await;
     silent.expect_closed().await;

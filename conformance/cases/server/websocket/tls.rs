@@ -111,7 +111,7 @@ async fn slow_handshakes_are_cut_off(cx: Cx) {
     let identity = authority.issue(&["localhost"]);
     let text = config(&authority, &identity, "", "handshake_timeout: \"50ms\"", "");
     let server = cx.server(&text).await;
-    server.allow_errors("timeout");
+    server.allow_errors("i/o timeout");
     Raw::tcp(addr(&server)).await.expect_closed().await;
     let line = server.log_line("timeout").await;
     assert!(line.contains("[ERR] websocket: "), "{line}");

@@ -3,6 +3,7 @@
 //! A case named `<topology>_with_<release>` is a cell of the matrix in GAPS.md.
 
 mod faults;
+mod jetstream;
 mod messaging;
 mod mishaps;
 mod releases;
@@ -11,5 +12,6 @@ mod site;
 
 crate::collect! {
     faults,
+    jetstream,
     releases,
 }
