@@ -20,6 +20,7 @@
 mod kit;
 #[allow(dead_code)]
 mod oracle;
+mod skips;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::collections::HashMap;
@@ -114,7 +115,7 @@ fn run(page: &str, upstream: Option<&Path>) {
     }
     match Command::new("nats").arg("--version").output() {
         Ok(_) => run_with(Client::Cli, page, upstream),
-        Err(error) => eprintln!("skipped: the examples of the nats CLI: {error}"),
+        Err(_) => skips::note("no nats CLI on the PATH"),
     }
 }
 
@@ -214,9 +215,7 @@ fn nats_py() -> Option<&'static Path> {
     static FOLDER: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     let folder = FOLDER.get_or_init(install_nats_py);
     if let Err(why) = folder {
-        let required = std::env::var("CONFORMANCE_REQUIRE").is_ok_and(|value| value == "1");
-        assert!(!required, "pip cannot install {NATS_PY}: {why}");
-        eprintln!("skipped: pip cannot install {NATS_PY}: {why}");
+        skips::skip(&format!("pip cannot install {NATS_PY}: {why}"));
     }
     folder.as_deref().ok()
 }

@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
 
 mod oracle;
+mod skips;
 
 use nats_server::base::Env;
 use nats_server::base::fs::OsFs;

@@ -9,6 +9,7 @@
 // Other tests use the rest.
 #[allow(dead_code)]
 mod oracle;
+mod skips;
 
 use nats_server::base::{Env, Rng};
 use nats_server::config::jetstream::StoreCipher;

@@ -9,6 +9,7 @@
 // Another test uses the rest.
 #[allow(dead_code)]
 mod oracle;
+mod skips;
 
 use oracle::Oracle;
 use serde_json::{Value, json};

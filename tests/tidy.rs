@@ -1,5 +1,5 @@
 //! What the compiler does not enforce about the shape of the house: layers, file sizes, stubs,
-//! where a connection's kind may decide anything, ignored tests.
+//! where a connection's kind may decide anything, ignored tests, the errors that cases allow.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -216,6 +216,84 @@ fn ignored_tests_say_why() {
     no_line_has(&ALL, &[concat!("#[", "ignore]")], |_| true);
 }
 
+/// One word, or none, also matches errors that the case does not cause.
+#[test]
+fn cases_allow_only_the_errors_that_they_expect() {
+    // Upstream's servers have no fixed set of lines for damaged files and random faults. These
+    // files allow any error of those servers only.
+    let granted = [
+        ("faults/fleet.rs", "[ERR]"),
+        ("faults/storage.rs", "[ERR]"),
+        ("jetstream_cluster/replica_answers.rs", "[ERR]"),
+        // Routes fail in any way under random faults.
+        ("faults/fleet.rs", "route"),
+        ("faults/fleet.rs", "Route"),
+    ];
+    let mut problems = Vec::new();
+    for file in sources(&["conformance/cases", "interop"]) {
+        for (line, text) in blankets(&file.text) {
+            if !granted.iter().any(|(name, word)| file.name.ends_with(name) && text == *word) {
+                problems.push(format!(
+                    "{}:{line}: {text:?} allows too much; quote the line that the server logs here \
+                     (two words or more), or see conformance/cases/lost_peers.rs",
+                    file.name
+                ));
+            }
+        }
+    }
+    report(&problems);
+}
+
+/// The texts of less than two words that reach `allow_errors`, each with the line of the call.
+fn blankets(text: &str) -> Vec<(usize, String)> {
+    let code = without_comments(text);
+    let mut found = Vec::new();
+    for (at, call) in code.match_indices(".allow_errors(") {
+        let (before, argument) = (&code[..at], code[at + call.len()..].trim_start());
+        let name = argument.trim_start_matches('&').split(')').next().unwrap_or_default();
+        let texts = match argument.starts_with('"') {
+            true => literals(argument).into_iter().take(1).collect(),
+            false => literals(binding(before, name)),
+        };
+        let line = 1 + before.matches('\n').count();
+        found.extend(texts.into_iter().filter(|text| is_vague(text)).map(|text| (line, text)));
+    }
+    found
+}
+
+fn is_vague(text: &str) -> bool {
+    let words = text.split(|c: char| !c.is_alphanumeric());
+    words.filter(|word| !matches!(*word, "" | "ERR" | "FTL")).count() < 2
+}
+
+/// The code that last gives `name` its values: a list to go through, a variable or a constant.
+fn binding<'a>(code: &'a str, name: &str) -> &'a str {
+    let last_line = code.rsplit('\n').next().unwrap_or_default();
+    if let Some((list, _)) = last_line.split_once(&format!("for_each(|{name}|")) {
+        let list = list.trim_start();
+        return if list.starts_with('[') { list } else { binding(code, &ident(list)) };
+    }
+    let forms =
+        [("for", " in [", "] {"), ("let", " =", ";"), ("let", ":", ";"), ("const", ":", ";")];
+    let places = forms.iter().filter_map(|(keyword, next, end)| {
+        Some((code.rfind(&format!("{keyword} {name}{next}"))?, end))
+    });
+    places.max().and_then(|(at, end)| code[at..].split(end).next()).unwrap_or_default()
+}
+
+/// The contents of the string literals in a piece of code.
+fn literals(mut code: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    while let Some((before, rest)) = code.split_once('"') {
+        let end = if before.ends_with("r#") { "\"#" } else { "\"" };
+        let mut ends = rest.match_indices(end).map(|(at, _)| at);
+        let Some(at) = ends.find(|at| !rest[..*at].ends_with('\\')) else { break };
+        found.push(rest[..at].to_owned());
+        code = &rest[at + end.len()..];
+    }
+    found
+}
+
 #[test]
 fn files_stay_readable() {
     let problems: Vec<String> = sources(&ALL)
@@ -251,7 +329,8 @@ fn the_kind_of_a_connection_decides_only_in_its_room() {
 }
 
 /// Everything of ours that is compiled.
-const ALL: [&str; 7] = ["src", "tests", "sim", "conformance", "benches", "examples", "fuzz"];
+const ALL: [&str; 8] =
+    ["src", "tests", "sim", "conformance", "interop", "benches", "examples", "fuzz"];
 
 /// A file of Rust, named from the root of the repository.
 struct Source {
@@ -413,4 +492,16 @@ fn a_forbidden_import_is_found() {
     assert_eq!(check("src/wire/a/b.rs", "use super::super::super::broker::Sink;"), 1);
     assert_eq!(check("src/wire/a/b.rs", "mod tests {\n    use super::super::broker;\n}"), 0);
     assert_eq!(check("src/wire/a.rs", "// crate::server is far above"), 0);
+}
+
+#[test]
+fn a_blanket_is_found() {
+    let check = |text: &str| blankets(text).len();
+    assert_eq!(check(r#"s.allow_errors(""); s.allow_errors("[ERR] Error ");"#), 2);
+    assert_eq!(check(r#"s.allow_errors("Subject \"foo\""); s.send("PING");"#), 0);
+    assert_eq!(check(r#"for text in ["TLS", "Loop detected"] { s.allow_errors(text); }"#), 1);
+    assert_eq!(check(r##"for text in [r#"Subject "a""#, "x y"] { s.allow_errors(text); }"##), 0);
+    assert_eq!(check(r#"["mid:"].into_iter().for_each(|text| s.allow_errors(text));"#), 1);
+    assert_eq!(check(r#"const ALL: &str = ""; fn f() { s.allow_errors(ALL); }"#), 1);
+    assert_eq!(check("let all = [\"\"];\nall.iter().for_each(|one| s.allow_errors(one));"), 1);
 }

@@ -36,9 +36,7 @@ impl Tab {
         static TURN: Mutex<()> = Mutex::new(());
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|dir| dir.join("chromium").is_file()) {
-            let required = std::env::var("CONFORMANCE_REQUIRE").is_ok_and(|value| value == "1");
-            assert!(!required, "no chromium on the PATH");
-            eprintln!("skipped: no chromium on the PATH");
+            crate::skips::skip("no chromium on the PATH");
             return None;
         }
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);

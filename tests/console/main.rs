@@ -11,6 +11,8 @@ mod kit;
 #[allow(dead_code)]
 #[path = "../oracle/mod.rs"]
 mod oracle;
+#[path = "../skips/mod.rs"]
+mod skips;
 
 mod browser;
 mod scene;

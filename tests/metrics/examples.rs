@@ -14,13 +14,10 @@ const ALERT_TESTS: &str = include_str!("../../examples/monitoring/alerts_test.ym
 const DASHBOARD: &str = include_str!("../../examples/monitoring/dashboard.json");
 const MANUAL: &str = include_str!("../../docs/monitoring.md");
 
-/// Runs promtool, which must succeed. Without it the test passes, unless `CONFORMANCE_REQUIRE` is set.
+/// Runs promtool, which must succeed. Without it, the test is skipped.
 fn promtool(arguments: [&str; 2], file: &Path) {
     match Command::new("promtool").args(arguments).arg(file).output() {
-        Err(e) if e.kind() == ErrorKind::NotFound => {
-            assert!(std::env::var_os("CONFORMANCE_REQUIRE").is_none(), "promtool is missing");
-            eprintln!("skipped: promtool is not installed");
-        }
+        Err(e) if e.kind() == ErrorKind::NotFound => crate::skips::skip("no promtool on the PATH"),
         ran => {
             let ran = ran.unwrap();
             let said = [ran.stdout, ran.stderr].concat();

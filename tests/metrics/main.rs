@@ -8,6 +8,8 @@ mod kit;
 #[allow(dead_code)]
 #[path = "../guards/mqtt/client.rs"]
 mod mqtt;
+#[path = "../skips/mod.rs"]
+mod skips;
 
 mod examples;
 mod exporter;

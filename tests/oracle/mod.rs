@@ -1,5 +1,6 @@
 //! Upstream's server as a process, and as much of a client as its API needs.
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,14 +11,11 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The oracle's binary from `$NATS_SERVER_UPSTREAM`. Nothing, with a word about it, when there is
-/// none and `CONFORMANCE_REQUIRE` is not 1.
+/// The oracle's binary from `$NATS_SERVER_UPSTREAM`. Without one, the test is skipped.
 pub fn binary() -> Option<PathBuf> {
     let path = std::env::var_os("NATS_SERVER_UPSTREAM").filter(|path| !path.is_empty());
-    let required = std::env::var("CONFORMANCE_REQUIRE").is_ok_and(|required| required == "1");
-    assert!(path.is_some() || !required, "no oracle: NATS_SERVER_UPSTREAM is not set");
     if path.is_none() {
-        eprintln!("skipped: no oracle, NATS_SERVER_UPSTREAM is not set");
+        crate::skips::skip("no oracle: NATS_SERVER_UPSTREAM is not set");
     }
     path.map(PathBuf::from)
 }
@@ -97,9 +95,7 @@ impl Oracle {
 
     /// Ends it as an operator does, and waits until it has.
     pub fn stop(mut self) {
-        let pid = self.process.0.id().to_string();
-        let sent = Command::new("kill").args(["-TERM", &pid]).status().unwrap();
-        assert!(sent.success());
+        kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
         self.process.0.wait().unwrap();
     }
 
