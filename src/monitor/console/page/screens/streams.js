@@ -17,7 +17,8 @@ export const RETENTIONS = { limits: 'Limits', interest: 'Interest', workqueue: '
 /** Says whose streams or consumers a list has. @param {Session} session */
 export function scopeOf({ mode, home, servers }) {
   if (mode !== 'system') return mode === 'monitor' ? ` on ${homeName(home)}` : '';
-  const silent = [...servers.values()].filter(({ state }) => state === 'silent').map(({ name }) => name);
+  const silent = [...servers.values()].filter(({ state }) => state === 'silent').map(({ name }) => name)
+    .sort((a, b) => a.localeCompare(b, 'en', { numeric: true }));
   return ` in all accounts${silent.length ? `; those that are only on ${silent.join(' or ')} may be missing` : ''}`;
 }
 
