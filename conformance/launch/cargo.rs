@@ -3,24 +3,26 @@
 
 #![allow(clippy::disallowed_methods)]
 
-use std::path::Path;
+use std::ffi::OsStr;
 use std::process::{Command, ExitCode, Stdio};
 
 /// Where the harness reads which executable to test.
 const SERVER: &str = "CONFORMANCE_BINARY";
 
-/// Runs `cargo ARGS` on the harness; the server to test is the one given, if any. The harness
-/// copies the summary of its run into the file `summary`.
-pub(crate) fn harness(args: &[&str], server: Option<String>, summary: Option<&Path>) -> ExitCode {
+/// Runs `cargo ARGS` on the harness; the server to test is the one given, if any. `defaults` are
+/// values for the variables that the environment does not set.
+pub(crate) fn harness(
+    args: &[&str],
+    server: Option<String>,
+    defaults: &[(&str, &OsStr)],
+) -> ExitCode {
     let (command, args) = args.split_first().expect("a command of cargo");
     let mut cargo = cargo(command);
     cargo.args(["--package", "nats-conformance"]).args(args);
     if let Some(path) = server {
         cargo.env(SERVER, path);
     }
-    if let Some(path) = summary {
-        cargo.env("CONFORMANCE_SUMMARY", path);
-    }
+    cargo.envs(defaults.iter().copied().filter(|(name, _)| std::env::var_os(name).is_none()));
     match cargo.status() {
         Ok(status) if status.success() => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,

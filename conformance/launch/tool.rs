@@ -11,5 +11,5 @@ fn main() -> ExitCode {
     // The others read text alone, or ask a server that does nothing.
     let asks = matches!(args.first().map(String::as_str), Some("record" | "diff"));
     let server = if asks { cargo::server() } else { Ok(None) };
-    server.map_or_else(|failure| failure, |server| cargo::harness(&run, server, None))
+    server.map_or_else(|failure| failure, |server| cargo::harness(&run, server, &[]))
 }
