@@ -8,6 +8,7 @@
 use super::subject_set::{QueueMatch, Star, SubjectSet};
 use super::users::{Permissions, ResponsePermission, SubjectPermission};
 use crate::base::long_step;
+use crate::base::tally::Held;
 use crate::base::text::quote;
 use crate::wire::mqtt::topic::{CARRIERS, Carried, carried, stored_will};
 use crate::wire::subject;
@@ -52,6 +53,8 @@ pub struct Checker {
     responses: Option<ResponsePermission>,
     /// The permissions as configured.
     listed: Permissions,
+    /// Its part of an account's budget, if it counts against one.
+    _charge: Option<Held>,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +108,7 @@ impl Checker {
         });
         Ok(Self {
             id: ids.next(),
+            _charge: None,
             publish,
             subscribe_denied: subscribe_denied.collect(),
             subscribe: Lists {
@@ -118,6 +122,11 @@ impl Checker {
             responses,
             listed: permissions.clone(),
         })
+    }
+
+    /// Keeps `charge` for as long as the checker lives.
+    pub(crate) fn holding(self, charge: Option<Held>) -> Self {
+        Self { _charge: charge, ..self }
     }
 
     /// The permissions as they were configured, without defaults.

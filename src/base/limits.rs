@@ -136,6 +136,8 @@ pub const TRACKED_REPLIES_BYTES: usize = 64 * 1024 * 1024;
 pub const SHADOW_BYTES: usize = 64 * 1024 * 1024;
 /// Each subscription of the account adds this much to [`SHADOW_BYTES`].
 pub const SHADOW_BYTES_PER_SUB: usize = 1024;
+/// Longest description of a requester that is passed on whole, bytes of JSON.
+pub const REQUEST_INFO_MAX: usize = 16 * 1024;
 /// Most pending requests that one `UNSUB` cancels. Others end at their export's threshold.
 pub const CANCELLED_PER_UNSUB: usize = 4096;
 /// Most bytes of their reply subjects.
@@ -164,6 +166,12 @@ pub const SYSTEM_DOCUMENT_MAX: usize = 512 * 1024 * 1024;
 pub const ACCOUNT_DISPLAY_NAME_MAX: usize = 256;
 /// Most tokens in all permissions that a user gets from JWTs. Each takes about 100 bytes.
 pub const CLAIMED_PERMISSION_TOKENS_MAX: usize = 128 * 1024;
+/// Permissions from JWTs with more tokens than this count against their account.
+pub const LARGE_PERMISSION_TOKENS: usize = 4096;
+/// Most tokens in such permissions of all connections of an account.
+pub const ACCOUNT_PERMISSION_TOKENS_MAX: usize = 2 * 1024 * 1024;
+/// A client's further `CONNECT` waits while the system account has this many events to publish.
+pub const EVENTS_BEHIND: usize = 256;
 /// Most uses of the subject or its tokens in the destination of one transform or mapping.
 pub const MAX_TRANSFORM_PLACEHOLDERS: usize = 128;
 /// Longest subject that a transform may produce, bytes.

@@ -6,8 +6,8 @@
 //! worker to another thread, and finishes the step beside the runtime.
 //!
 //! Work that is known to be long calls [`run`]. Loops whose length clients choose call [`count`].
-//! Ranked locks do it by themselves when they wait. [`Allowance`] limits the threads that one
-//! account gets that way.
+//! Reading a connection, encoding JSON and compressing do that by themselves, and so do ranked
+//! locks when they wait. [`Allowance`] limits the threads that one account gets that way.
 
 use super::limits::LONG_STEP_TIME;
 use super::lock::{Mutex, Rank};
@@ -23,6 +23,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 pub const UNITS_PER_LOOK: usize = 256;
 /// Reading or copying this many bytes is one unit of work.
 pub const BYTES_PER_UNIT: usize = 4096;
+/// Parsing, encoding or compressing this many bytes is one unit of work.
+pub const CODED_BYTES_PER_UNIT: usize = 256;
 /// Time for another thread to take the worker. If none has, the runtime gives it back.
 const HAND_OVER: Duration = Duration::from_micros(500);
 

@@ -215,6 +215,8 @@ impl Batch {
     /// not make the next one deliver its first message alone.
     pub(super) fn begin_turn(&mut self) {
         self.overdue = false;
+        // What a service published may have left one, which is none of the next reader's.
+        self.behind = None;
     }
 
     /// Where [`super::service::publish`] puts messages.

@@ -293,6 +293,11 @@ impl Cache {
 
 fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
     let (subject, queues) = split_key(scope, key);
+    // A return path leads past the checks of the subject behind it, so no service import makes one.
+    if !scope.relayed.is_empty() && subject::is_gateway_reply(subject) {
+        matched.verdict = Verdict::Reserved;
+        return;
+    }
     match scope.account.mappings().filter(|_| scope.maps).map(|mappings| mappings.classify(subject))
     {
         None | Some(Mapped::Unchanged) => fill_for(scope, subject, queues, matched),

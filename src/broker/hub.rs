@@ -13,6 +13,7 @@ use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
 use crate::model::ClientInfo;
+use crate::wire::peer;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -133,7 +134,9 @@ impl Hub {
 
     /// Derives [`Hub::peer_line_max`] from the limit for clients.
     pub fn set_max_control_line(&self, max: usize) {
-        self.peer_line_max.store(max.saturating_mul(PEER_LINE_FACTOR), Ordering::Relaxed);
+        // The limit is for the arguments, and the parser's for the whole line.
+        let max = max.saturating_mul(PEER_LINE_FACTOR).min(peer::LINE_MAX - 1024);
+        self.peer_line_max.store(max, Ordering::Relaxed);
     }
 
     /// Logs that a message of `account` is not delivered.

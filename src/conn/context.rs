@@ -177,6 +177,11 @@ impl Context {
         let _ = self.observer.set(observer);
     }
 
+    /// Whether a line about a connection that has not logged in may be logged now.
+    pub(super) fn may_log_stranger(&self) -> bool {
+        self.accounts.global().may_log(&self.hub)
+    }
+
     /// The receiver of connection events, if there is one.
     pub fn observer(&self) -> Option<Arc<dyn Observer>> {
         self.observer.get().and_then(Weak::upgrade)

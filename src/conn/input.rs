@@ -4,6 +4,7 @@
 //! an incomplete operation, so that an idle connection owns no buffer.
 
 use crate::base::limits::{BATCHES_PER_TURN, LARGE_REST, READ_SCRATCH, TURN_TIME};
+use crate::base::long_step::{self, CODED_BYTES_PER_UNIT};
 use crate::broker::{Batch, CloseReason, Endpoint, Hub, Workspace};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -225,5 +226,7 @@ fn read(
         Err(_) => return Poll::Ready(Err(CloseReason::ReadError)),
     };
     endpoint.out.flush_tls(endpoint);
+    // Decompressed input is there without waiting for the socket, so no read ends the task's turn.
+    long_step::count(1 + n / CODED_BYTES_PER_UNIT);
     Poll::Ready(Ok(n))
 }

@@ -35,6 +35,9 @@ pub trait Observer: Send + Sync + fmt::Debug {
     /// An account has gained or lost a client.
     fn counted(&self, account: &Arc<Account>);
 
+    /// Whether so many events wait that a client should not cause more at will.
+    fn is_behind(&self) -> bool;
+
     /// The trace of a message is complete. This is called during deliveries, too.
     fn traced(&self, trace: &Arc<Trace>);
 }

@@ -11,6 +11,7 @@ use crate::broker::bucket::{Bucket, Charge};
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, Endpoint};
 use crate::model::Rate;
+use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -54,11 +55,14 @@ impl Limit {
 #[derive(Debug)]
 pub(super) struct SharedLimits(Mutex<Table>);
 
+/// The SHA-256 of a user's name, which an auth callout may make very long.
+type NameDigest = [u8; 32];
+
 #[derive(Debug, Default)]
 struct Table {
-    /// By the account's id, the user's name if it is a user's, and the rate. So a changed rate
-    /// starts with a full bucket, and an unchanged one keeps its own.
-    limits: BTreeMap<(u32, Option<String>, Rate), Arc<Limit>>,
+    /// By the account's id, the user if it is a user's, and the rate. So a changed rate starts with
+    /// a full bucket, and an unchanged one keeps its own.
+    limits: BTreeMap<(u32, Option<NameDigest>, Rate), Arc<Limit>>,
     /// The number of limits at which the unused ones are removed.
     sweep_at: usize,
 }
@@ -80,6 +84,7 @@ pub(super) struct Publishing<'a> {
 
 impl SharedLimits {
     fn get(&self, account: &Account, user: Option<&str>, rate: Rate, now: Mono) -> Arc<Limit> {
+        let key = (account.id, user.map(|name| Sha256::digest(name).into()), rate);
         let table = &mut *self.0.lock();
         if table.limits.len() >= table.sweep_at {
             table.limits.retain(|(.., rate), limit| {
@@ -87,7 +92,6 @@ impl SharedLimits {
             });
             table.sweep_at = 2 * table.limits.len() + 1;
         }
-        let key = (account.id, user.map(str::to_owned), rate);
         table.limits.entry(key).or_insert_with(|| Limit::new(rate)).clone()
     }
 

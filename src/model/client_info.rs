@@ -3,6 +3,7 @@
 use super::time::Time;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
+use crate::base::limits::{PROPOSED_TAGS_MAX, PROPOSED_TEXT_MAX};
 use serde::Serialize;
 
 /// Describes a connection in system events. Holds no secrets.
@@ -68,4 +69,17 @@ pub struct ClientInfo {
     /// The id that an MQTT client chose.
     #[serde(skip_serializing_if = "is_zero")]
     pub client_id: String,
+}
+
+impl ClientInfo {
+    /// Without the JWT, and with only the start of what the client or its JWT's issuer chose.
+    pub(crate) fn shortened(mut self) -> Self {
+        self.jwt.clear();
+        self.tags.truncate(PROPOSED_TAGS_MAX);
+        let Self { user, name, lang, version, name_tag, client_id, tags, .. } = &mut self;
+        for text in [user, name, lang, version, name_tag, client_id].into_iter().chain(tags) {
+            text.truncate(text.floor_char_boundary(PROPOSED_TEXT_MAX));
+        }
+        self
+    }
 }

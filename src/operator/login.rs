@@ -10,7 +10,9 @@ use crate::auth::claims::{self, Claims, User, account, template};
 use crate::auth::nkey::{Kind, PublicKey, decode_signature};
 use crate::auth::permissions::Checker;
 use crate::auth::users::Permissions;
-use crate::base::limits::CLAIMED_PERMISSION_TOKENS_MAX;
+use crate::base::limits::{
+    ACCOUNT_PERMISSION_TOKENS_MAX, CLAIMED_PERMISSION_TOKENS_MAX, LARGE_PERMISSION_TOKENS,
+};
 use crate::base::long_step;
 use crate::base::secret::Secret;
 use crate::model::Rate;
@@ -249,10 +251,19 @@ impl Operator {
         if tokens > max {
             return Err(refused(format!("Invalid permissions: more than {max} tokens in all")));
         }
+        // A template makes them of a short JWT, and each connection has its own.
+        let mut charge =
+            (tokens > LARGE_PERMISSION_TOKENS).then(|| account.permission_tokens.hold());
+        let max = ACCOUNT_PERMISSION_TOKENS_MAX;
+        if charge.as_mut().is_some_and(|charge| charge.grow(tokens) > max) {
+            return Err(refused(format!(
+                "The large permissions of the account's connections have more than {max} tokens"
+            )));
+        }
         long_step::count(tokens);
         let compile = || Checker::compile(&permissions, &self.checker_ids);
         match long_step::run_if(tokens >= LONG_PERMISSIONS, compile) {
-            Ok(checker) => Ok(Some(Arc::new(checker))),
+            Ok(checker) => Ok(Some(Arc::new(checker.holding(charge)))),
             Err(e) => Err(refused(format!("Invalid permissions: {e}"))),
         }
     }

@@ -31,6 +31,7 @@ use crate::auth::permissions::{Checker, CheckerIds};
 use crate::base::lane::Lane;
 use crate::base::limits::{ACCOUNT_DISPLAY_NAME_MAX, RESOLVER_FETCHES_MAX};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Tally;
 use crate::base::text::go_duration;
 use crate::base::{Env, Mono, long_step};
 use crate::broker::Hub;
@@ -114,6 +115,8 @@ pub struct Known {
     /// The default user permissions, compiled on first use. Kept across updates that do not change
     /// them, because match caches are keyed by the checker's id.
     defaults: OnceLock<Option<Arc<Checker>>>,
+    /// The tokens in its users' large permissions; kept across updates.
+    permission_tokens: Arc<Tally>,
 }
 
 impl Known {

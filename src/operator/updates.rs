@@ -79,6 +79,8 @@ impl Operator {
         if before.is_none() {
             self.unapplied.lock().insert(name.clone());
         }
+        let permission_tokens =
+            before.as_ref().map(|before| before.permission_tokens.clone()).unwrap_or_default();
         let before = before.filter(|before| defaults(&before.claims) == defaults(&claims));
         let token = |import: &Import| claims::decode(&import.token).ok();
         let known = Arc::new(Known {
@@ -89,6 +91,7 @@ impl Operator {
             loaded_ns: self.env().clock().wall_ns(),
             removed: false,
             defaults: before.map(|before| before.defaults.clone()).unwrap_or_default(),
+            permission_tokens,
         });
         let before = self.accounts.lock().insert(name, known.clone());
         drop(before);
@@ -177,6 +180,7 @@ impl Operator {
             removed: true,
             tokens: Vec::new(),
             defaults: OnceLock::new(),
+            permission_tokens: known.permission_tokens.clone(),
         });
         let before = self.accounts.lock().insert(name.to_owned(), removed);
         drop(before);

@@ -4,6 +4,7 @@ use super::System;
 use super::message::{Body, Encoding, Message};
 use super::queues::{Job, Lane};
 use crate::base::json;
+use crate::base::limits::EVENTS_BEHIND;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::links::remote_latency::SystemPublisher;
 use crate::broker::{Account, CloseReason, Trace};
@@ -172,6 +173,10 @@ impl Observer for System {
     fn counted(&self, account: &Arc<Account>) {
         self.meet(account);
         self.tell_connections(account);
+    }
+
+    fn is_behind(&self) -> bool {
+        self.outbox.length().0 >= EVENTS_BEHIND
     }
 
     fn traced(&self, trace: &Arc<Trace>) {

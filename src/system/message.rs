@@ -136,7 +136,10 @@ impl Body {
 }
 
 fn gzip(text: &[u8]) -> Vec<u8> {
-    let mut packer = GzEncoder::new(Vec::new(), Compression::default());
+    /// Other accounts wait meanwhile, so a longer text gets the fastest level.
+    const LONG: usize = 1024 * 1024;
+    let level = if text.len() > LONG { Compression::fast() } else { Compression::default() };
+    let mut packer = GzEncoder::new(Vec::new(), level);
     // Writing to memory does not fail.
     let _ = packer.write_all(text);
     packer.finish().unwrap_or_default()

@@ -13,6 +13,7 @@
 //! declares.
 
 use crate::base::codec::Cursor;
+use crate::base::long_step::{self, CODED_BYTES_PER_UNIT};
 
 /// Maximum decoded bytes in a block.
 pub const BLOCK_MAX: usize = 4 << 20;
@@ -44,6 +45,9 @@ pub enum Level {
     Better,
     Best,
 }
+
+/// About how many times longer [`Level::Best`] takes than the others.
+const BEST_EFFORT: usize = 32;
 
 /// What is wrong with a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -229,6 +233,8 @@ pub fn encode_block_at(level: Level, block: &[u8], out: &mut Vec<u8>) {
         Level::Better => minlz::s2::encode_better(block),
         Level::Best => minlz::s2::encode_best(block),
     };
+    let effort = if level == Level::Best { BEST_EFFORT } else { 1 };
+    long_step::count(block.len() * effort / CODED_BYTES_PER_UNIT);
     packed_or_plain(block, &packed, out);
 }
 

@@ -122,6 +122,12 @@ fn the_connect_of_a_leaf_node_is_short() {
 }
 
 #[test]
+fn a_leaf_node_announces_no_payload_before_its_login() {
+    let (_server, port) = listening("leafnodes", OWN_LOGIN, "");
+    assert!(refused(port, b"LMSG s 1000\r\n").contains("Authorization Violation"));
+}
+
+#[test]
 fn a_route_sends_nothing_before_its_login() {
     let (_server, port) = listening("cluster", OWN_LOGIN, "");
     for line in ["PONG\r\n", "+OK\r\n", "RMSG A s 1000000\r\n"] {

@@ -3,8 +3,9 @@
 //! These tests compare progress, not times: a bystander gets many answers while few long steps end.
 
 use crate::kit::jwt::Key;
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
 use nats_server::auth::nkey::Kind;
+use nats_server::wire::s2;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -125,6 +126,50 @@ fn requests_without_responders_leave_threads_for_others() {
     let asks = "PUB nobody reply 0\r\n\r\n".repeat(5000);
     let requests = format!("UNSUB 0\r\n{asks}PUB ended 0\r\n\r\n");
     askers.iter_mut().for_each(|client| Watcher::send(client, &requests));
+    watcher.await_begun(1);
+    (0..ROUNDS).for_each(|_| bystander.flush());
+    assert_eq!(watcher.ended(), 0);
+}
+
+#[test]
+fn reports_of_traces_leave_threads_for_others() {
+    let server = start();
+    let (mut watcher, mut listener) = (Watcher::new(&server), server.client("a"));
+    (0..7).for_each(|sid| listener.send(format!("SUB x {sid}{} {sid}\r\n", "<".repeat(4000))));
+    listener.flush();
+    let mut tracers: Vec<_> = (0..workers()).map(|_| server.client("a")).collect();
+    let mut bystander = server.client("b");
+    let headers = "NATS/1.0\r\nNats-Trace-Dest: t\r\nNats-Trace-Only: true\r\n\r\n";
+    let traced = format!("HPUB x {0} {0}\r\n{headers}\r\n", headers.len()).repeat(1000);
+    let requests = format!("UNSUB none\r\n{traced}PUB ended 0\r\n\r\n");
+    tracers.iter_mut().for_each(|client| Watcher::send(client, &requests));
+    watcher.await_begun(1);
+    (0..ROUNDS).for_each(|_| bystander.flush());
+    assert_eq!(watcher.ended(), 0);
+}
+
+#[test]
+fn compressed_lines_of_leaf_nodes_leave_threads_for_others() {
+    let port = free_port();
+    let server = Server::start(&format!("{ACCOUNTS}leafnodes {{ listen: 127.0.0.1:{port} }}"));
+    let (mut watcher, mut bystander) = (Watcher::new(&server), server.client("b"));
+    let block = |text: &str| {
+        let mut block = Vec::new();
+        s2::encode(text.as_bytes(), &mut block);
+        block
+    };
+    let info = block(&format!("INFO {{\"x\":[{}0]}}\r\n", "0,".repeat(30_000)));
+    let mut leafs: Vec<_> = (0..workers()).map(|_| Client::open(port)).collect();
+    for (at, leaf) in leafs.iter_mut().enumerate() {
+        let connect = json!({"user": "a", "pass": "a", "name": format!("L{at}")});
+        leaf.send("INFO {\"compression\":\"s2_fast\"}\r\n");
+        leaf.send(block(&format!("CONNECT {connect}\r\n")));
+    }
+    eventually("all have logged in", || {
+        (server.get("/leafz")["leafnodes"] == workers()).then_some(())
+    });
+    let lines = [block("LMSG begun 0\r\n\r\n"), info.repeat(1000), block("LMSG ended 0\r\n\r\n")];
+    leafs.iter_mut().for_each(|leaf| leaf.send(lines.concat()));
     watcher.await_begun(1);
     (0..ROUNDS).for_each(|_| bystander.flush());
     assert_eq!(watcher.ended(), 0);

@@ -260,6 +260,22 @@ fn a_template_expands_to_a_bounded_number_of_tokens() {
 }
 
 #[test]
+fn large_permissions_count_against_their_account() {
+    // 1,024 subjects of 122 tokens.
+    let subject = format!("{{{{tag(a)}}}}.{{{{tag(b)}}}}{}", ".x".repeat(120));
+    let tags: Vec<_> = (0..32).flat_map(|n| [format!("a:{n}"), format!("b:{n}")]).collect();
+    let (account, key) = (Key::new(Kind::Account), Key::new(Kind::Account));
+    let template = format!(r#"{FREE},"pub":{{"allow":["{subject}"]}}"#);
+    let server = Server::start(&operator_of(&account, &scope(&key, &template)));
+    let fields = format!(r#""issuer_account":"{}","tags":{}"#, account.public, json!(tags));
+    let jwt = key.issue("user", &Key::new(Kind::User).public, &fields);
+    let mut clients: Vec<_> = (0..20).map_while(|_| log_in(&server, &jwt)).collect();
+    assert_eq!(clients.len(), 16);
+    clients.pop();
+    crate::kit::eventually("a closed connection makes room", || log_in(&server, &jwt));
+}
+
+#[test]
 fn a_subject_that_is_copied_many_times_is_short() {
     let claims = |subject: &str| {
         let latency = json!({"sampling": 100, "results": subject});

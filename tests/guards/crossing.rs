@@ -186,6 +186,44 @@ fn an_exporter_does_not_divert_the_importers_messages_through_a_gateway() {
 }
 
 #[test]
+fn a_service_import_makes_no_return_path_for_a_hub() {
+    let (leafs, gateways) = ([free_port(), free_port()], [free_port(), free_port()]);
+    let servers = [0, 1].map(|at| {
+        let (leafs, own, other) = (leafs[at], gateways[at], 1 - at);
+        let remote = format!("{{name: G{other}, url: \"nats://127.0.0.1:{}\"}}", gateways[other]);
+        let config = format!(
+            r#"leafnodes {{ listen: 127.0.0.1:{leafs} }}
+            gateway {{ name: G{at}, listen: 127.0.0.1:{own}, gateways: [{remote}] }}
+            accounts {{
+                A {{ users: [{{user: a, password: a}}], exports: [{{service: "*.*.ask.>"}}] }}
+                B {{
+                    users: [{{user: b, password: b}}]
+                    imports: [{{service: {{account: A, subject: "*.*.ask.>"}}, to: "a.$1.$2.>"}}]
+                }}
+                SYS {{}}
+            }}
+            system_account: SYS"#
+        );
+        let mut server = Server::stopped(&format!("n{at}"), &config);
+        server.run();
+        server
+    });
+    let mut exporter = servers[1].client("a");
+    let (ready, all) = (exporter.subscribe("is.it.ask.ready"), exporter.subscribe(">"));
+    exporter.flush();
+    let mut hub = Client::open(leafs[0]);
+    hub.send(format!("CONNECT {}\r\n", json!({"user": "b", "pass": "b", "is_hub": true})));
+    eventually("the gateway carries the hub's requests", || {
+        hub.send("LMSG a.is.it.ready 0\r\n\r\n");
+        exporter.drain(ready).pop()
+    });
+    let cluster = &nats_server::model::short_hash("G1")[..6];
+    hub.send(format!("LMSG a._GR_.{cluster}.xxxsecret 0\r\n\r\nLMSG a.the.very.last 0\r\n\r\n"));
+    let mut subjects = std::iter::repeat_with(|| exporter.next(all).subject);
+    assert_eq!(subjects.find(|subject| !subject.ends_with("ready")).unwrap(), "the.very.ask.last");
+}
+
+#[test]
 fn a_queue_group_does_not_extend_the_subject_behind_a_return_path() {
     let (leafs, gateways) = (free_port(), free_port());
     let server = Server::start(&format!(

@@ -14,6 +14,22 @@ fn repeated_headers_take_no_more_time_than_others() {
     assert_eq!(client.request("s", &block, "").json()["error"]["err_code"], 10097);
 }
 
+#[test]
+fn repeated_logins_pile_up_no_events() {
+    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut operator = server.client("sys");
+    operator.subscribe("$SYS.ACCOUNT.A.>");
+    operator.subscribe("$SYS.SERVER.ACCOUNT.A.CONNS");
+    operator.flush();
+    let mut clients: Vec<_> = (0..16).map(|_| server.client("a")).collect();
+    clients.iter_mut().for_each(|client| client.send("CONNECT {}\r\n".repeat(300)));
+    for client in &mut clients {
+        let queues = server.get("/ipqueuesz?all=1");
+        assert!(queues["System sendQ"]["pending"].as_u64().unwrap() < 1000, "{queues}");
+        client.flush();
+    }
+}
+
 /// A client of A whose connection takes long to describe.
 fn subscriber(server: &Server) -> Client {
     let mut client = server.client("a");

@@ -232,3 +232,26 @@ fn a_reply_subject_does_not_choose_a_subject_of_the_system_account() {
     }
     assert_ne!(system.next(parts).subject, "$SYS.LATENCY.M2.abcdefgh");
 }
+
+#[test]
+fn a_long_name_is_not_copied_into_each_request() {
+    let port = free_port();
+    let server = Server::start(&format!(
+        "leafnodes {{ listen: 127.0.0.1:{port} }}
+        accounts {{
+            A {{ users: [{{user: a, password: a}}], exports: [{{service: ask}}] }}
+            B {{
+                users: [{{user: b, password: b}}]
+                imports: [{{service: {{account: A, subject: ask}}, share: true}}]
+            }}
+        }}"
+    ));
+    let mut service = server.client("a");
+    let asks = service.subscribe("ask");
+    service.flush();
+    let mut leaf = Client::open(port);
+    let connect = json!({"user": "b", "pass": "b", "name": "n".repeat(100_000)});
+    leaf.send(format!("CONNECT {connect}\r\nLMSG ask back 0\r\n\r\n"));
+    let headers = service.next(asks).headers;
+    assert!(headers.contains(&format!("\"name\":\"{}\"", "n".repeat(256))), "{headers:.400}");
+}

@@ -296,6 +296,15 @@ fn denied_messages_cannot_flood_the_log() {
 }
 
 #[test]
+fn a_leaf_node_cannot_flood_the_log() {
+    for line in ["-ERR remote leafnode has same cluster name\r\n", "LS+ a q\rq 1\r\n"] {
+        let hub = Hub::start("");
+        hub.leaf().exchange(&line.repeat(30_000));
+        assert!(hub.server.log().lines().count() < 20_000, "{line}");
+    }
+}
+
+#[test]
 fn a_delivery_into_a_stream_keeps_its_subject_unless_that_is_one_of_the_stream() {
     let mut hub = Hub::start("");
     let transform = json!({"src": "t.>", "dest": ">"});

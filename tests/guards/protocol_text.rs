@@ -168,3 +168,20 @@ fn a_client_cannot_write_a_line_of_the_log() {
     assert!(!log.contains(['\x1b', '\r']), "{log:?}");
     assert!(log.lines().all(|line| line.starts_with(&format!("[{}] ", server.pid()))), "{log}");
 }
+
+#[test]
+fn a_high_max_control_line_makes_no_line_that_closes_a_route() {
+    let servers =
+        cluster(2, &format!("max_control_line: 1MB{}", ACCOUNTS.replace("jetstream: on,", "")));
+    let (mut publisher, mut subscriber) = (servers[0].client("a"), servers[1].client("a"));
+    (0..5).for_each(|n| subscriber.send(format!("SUB x {n}{} 10{n}\r\n", "q".repeat(1_000_000))));
+    let last = subscriber.subscribe("last");
+    eventually("the subscriptions have arrived", || {
+        publisher.publish("last", "", "", "");
+        subscriber.drain(last).pop()
+    });
+    publisher.publish("x", "", "", "");
+    publisher.publish("last", "", "", "end");
+    while subscriber.next(last).body != b"end" {}
+    assert!(!servers[1].log().contains("Protocol Violation"));
+}

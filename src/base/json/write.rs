@@ -1,5 +1,6 @@
 //! Writes JSON like Go: escapes `<`, `>`, `&` and the line separators U+2028 and U+2029.
 
+use crate::base::long_step::{self, CODED_BYTES_PER_UNIT};
 use serde::Serialize;
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
 use std::io::{self, Write};
@@ -22,6 +23,7 @@ pub fn compact(value: &impl Serialize) -> Vec<u8> {
 pub fn encode(value: &impl Serialize, layout: impl Formatter, fffd: Replacement) -> Vec<u8> {
     let mut out = Vec::with_capacity(2048);
     write(value, layout, fffd, &mut out).expect("plain fields always serialize, and into memory");
+    long_step::count(out.len() / CODED_BYTES_PER_UNIT);
     out
 }
 
@@ -33,7 +35,9 @@ pub fn encode_within(
     max: usize,
 ) -> Option<Vec<u8>> {
     let mut out = Bounded { text: Vec::with_capacity(2048), max };
-    write(value, layout, fffd, &mut out).ok().map(|()| out.text)
+    let written = write(value, layout, fffd, &mut out);
+    long_step::count(out.text.len() / CODED_BYTES_PER_UNIT);
+    written.ok().map(|()| out.text)
 }
 
 fn write(

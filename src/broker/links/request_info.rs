@@ -8,6 +8,7 @@ use super::super::batch::Publisher;
 use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
 use super::super::service::{Arrival, Sender};
+use crate::base::limits::REQUEST_INFO_MAX;
 use crate::base::{json, long_step};
 use crate::model::ClientInfo;
 use crate::wire::headers::{self, REQUEST_INFO};
@@ -79,9 +80,12 @@ impl RequestInfo {
         let info = by.connection().and_then(|from| from.client_info(share)).unwrap_or_else(|| {
             if share { by.hub.locate(ClientInfo::default()) } else { ClientInfo::default() }
         });
-        let json = json::compact(&ClientInfo { account: by.scope.account.name.clone(), ..info });
-        // A leaf node describes itself at any length.
-        long_step::count(json.len() / 64);
+        let info = ClientInfo { account: by.scope.account.name.clone(), ..info };
+        let mut json = json::compact(&info);
+        // Each request carries a copy, however small it is.
+        if json.len() > REQUEST_INFO_MAX {
+            json = json::compact(&info.shortened());
+        }
         let mut alone = Vec::with_capacity(json.len() + 2 * REQUEST_INFO.len());
         headers::append(&mut alone, REQUEST_INFO, &json);
         Self { json, alone, via: None }

@@ -213,11 +213,13 @@ impl Callout {
         Ok(Named { claims, jwt: response.body.jwt.into(), in_range })
     }
 
-    /// Logs why the callout refused a client, and returns the reason for events.
-    pub fn report(&self, refusal: &Refusal) -> String {
+    /// Logs why the callout in `account` refused a client, and returns the reason for events.
+    pub fn report(&self, account: &Account, refusal: &Refusal) -> String {
         let Refusal::Unknown { .. } = refusal else {
             let reason = in_title_case(&refusal.detail());
-            self.hub.log.warn(format_args!("{reason}"));
+            if account.may_log(&self.hub) {
+                self.hub.log.warn(format_args!("{reason}"));
+            }
             return reason;
         };
         // The request timed out.

@@ -96,7 +96,7 @@ impl Session {
             }
         });
         let admitted = admitted.inspect_err(|refusal| {
-            self.tell_refused(account, &callout.report(refusal));
+            self.tell_refused(account, &callout.report(account, refusal));
         });
         Ok(admitted.map(|admitted| {
             client.ctl().by_callout = true;
@@ -149,7 +149,7 @@ impl Session {
         let admitted = until_closed(&client.endpoint, deciding).await?;
         client.ctl().by_callout = admitted.is_ok();
         Ok(admitted.inspect_err(|refusal| {
-            self.tell_refused(&account, &callout.report(refusal));
+            self.tell_refused(&account, &callout.report(&account, refusal));
         }))
     }
 

@@ -17,6 +17,7 @@ use crate::wire::parser::Limits;
 use crate::wire::x509::PeerCert;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 impl Session {
     /// Handles a CONNECT. A refused client is disconnected.
@@ -60,7 +61,7 @@ impl Session {
         }
         client.stop_auth_timer();
         let now = self.who.hub.env.clock().now();
-        client.ctl().rtt = now.since(client.start).max(std::time::Duration::from_nanos(1));
+        client.ctl().rtt = now.since(client.start).max(Duration::from_nanos(1));
         client.last.store(now.0, Ordering::Relaxed);
         client.start_first_ping_timer();
 
@@ -68,6 +69,10 @@ impl Session {
         if !first {
             // Many of them may have arrived at once, and each may check signatures.
             tokio::task::yield_now().await;
+            // Each causes several events, which are never dropped.
+            while client.ctx.observer().is_some_and(|observer| observer.is_behind()) {
+                Box::pin(self.who.hub.env.clock().sleep(Duration::from_millis(1))).await;
+            }
         }
         let before = self.options.take();
         let mut options = before.as_deref().cloned().unwrap_or_default();

@@ -381,7 +381,9 @@ async fn proxy_header(client: &Arc<Client>, input: &mut Vec<u8>) -> Result<bool,
     let refuse = |problem: String| {
         let peer = client.ctl().peer.map(|peer| peer.to_string()).unwrap_or_default();
         let log = &client.ctx.hub.log;
-        log.warn(format_args!("Error reading PROXY protocol header from {peer}: {problem}"));
+        if client.ctx.may_log_stranger() {
+            log.warn(format_args!("Error reading PROXY protocol header from {peer}: {problem}"));
+        }
         Err(CloseReason::ProtocolViolation)
     };
     fill(client, input, SNIFF, end.since(clock.now())).await?;

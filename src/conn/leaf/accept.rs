@@ -3,6 +3,7 @@
 use super::session::NAMES;
 use super::{Leaf, Leafs, MINIMUM_VERSION, SAME_CLUSTER};
 use crate::base::limits::LEAF_GREETING_FACTOR;
+use crate::base::long_step;
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
 use crate::broker::{CloseReason, Endpoint, Kind};
@@ -188,6 +189,7 @@ impl Leaf {
         let (mut input, mut left) = (Vec::new(), most);
         loop {
             let step = parse(&input, NAMES);
+            long_step::count(input.len() / long_step::BYTES_PER_UNIT);
             if let Step::Op(op, _) = &step
                 && self.ctx.hub.log.trace_on()
             {
@@ -208,8 +210,9 @@ impl Leaf {
                     self.limit_decompression(Some(most));
                     continue;
                 }
-                Step::Incomplete { .. } => {}
-                Step::Op(..) | Step::Fail(_) => {
+                Step::Incomplete { need: 0 } => {}
+                // Nothing in a handshake has a payload.
+                Step::Incomplete { .. } | Step::Op(..) | Step::Fail(_) => {
                     self.send_err_and_log("Authorization Violation");
                     self.report_refusal("", "");
                     return Err(CloseReason::ProtocolViolation);

@@ -301,7 +301,7 @@ impl Leaf {
             return;
         };
         self.ctl().pause = Some(pause);
-        self.log_error(&format!(
+        self.log_repeatable(&format!(
             "Leafnode connection dropped {what}. Delaying attempt to reconnect for {}s",
             pause.as_secs()
         ));

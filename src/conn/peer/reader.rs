@@ -211,6 +211,13 @@ impl Reader {
 }
 
 impl Source {
+    /// Logs an error that the account's clients can repeat.
+    fn log_error(&self, connection: &Connection, text: &str) {
+        if self.account.may_log(&connection.ctx.hub) {
+            connection.log_error(text);
+        }
+    }
+
     #[inline]
     fn publisher<'a>(&'a self, connection: &'a Connection, now: Mono) -> Publisher<'a> {
         let hub = &connection.ctx.hub;
@@ -367,10 +374,11 @@ impl Read<'_> {
             self.batch.relay(&by, self.key, at, message);
             return None;
         }
-        let (ctx, log) = (&*connection.ctx, |problem: &str| connection.log_error(problem));
+        let source = &*self.source;
+        let (ctx, log) = (&*connection.ctx, |problem: &str| source.log_error(connection, problem));
         let relayed = trace::Relayed { ctx, by: &by, allows, log, at, data };
         let denied = relayed.deliver(self.batch, self.key, message)?;
-        connection.log_error(&format!("Publish Violation - Subject {}", quote(&denied)));
+        log(&format!("Publish Violation - Subject {}", quote(&denied)));
         Some(denied)
     }
 
@@ -392,7 +400,9 @@ impl Read<'_> {
         }
         match connection.subs.add(self.account(), sub) {
             Ok(changes) => changes.into_iter().for_each(|change| self.batch.change(change)),
-            Err(e) => connection.log_error(&format!("Could not insert subscription: {e}")),
+            Err(e) => {
+                self.source.log_error(connection, &format!("Could not insert subscription: {e}"));
+            }
         }
     }
 

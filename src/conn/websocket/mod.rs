@@ -97,12 +97,16 @@ pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) 
             Protocol::Leafnode => leaf::accept_upgraded(ctx, stream, peer, upgraded).await,
         },
         Some(Err(problem)) => {
-            ctx.hub.log.error(format_args!("{problem}"));
+            if ctx.may_log_stranger() {
+                ctx.hub.log.error(format_args!("{problem}"));
+            }
             stream.shutdown();
         }
         None => {
-            let peer = text(peer);
-            ctx.hub.log.error(format_args!("websocket: handshake error from {peer}: i/o timeout"));
+            if ctx.may_log_stranger() {
+                let (log, peer) = (&ctx.hub.log, text(peer));
+                log.error(format_args!("websocket: handshake error from {peer}: i/o timeout"));
+            }
             stream.shutdown();
         }
     }
