@@ -114,6 +114,10 @@ impl Delivery<'_> {
                 if self.writer.client.endpoint.closing().is_some_and(CloseReason::skips_flush) {
                     break;
                 }
+                // Each matching subscription reads the message, also one that then skips it.
+                let Arrival { subject, headers, payload, .. } = *arrival;
+                let parsed = subject.len() + headers.len();
+                long_step::count(1 + parsed / 64 + payload.len() / long_step::BYTES_PER_UNIT);
                 let sent = match &route.way {
                     Way::Direct | Way::Group => self.direct(route, arrival, by, &mut topics),
                     Way::Consumer(name) | Way::Shared(name) => {
@@ -309,8 +313,6 @@ impl Delivery<'_> {
         extras: fn(&[u8]) -> Extras,
     ) -> Outgoing<'b> {
         let Arrival { headers, payload, .. } = *arrival;
-        // Each matching subscription decodes the headers, also if the packet is then too large to send.
-        long_step::count(1 + headers.len() / 64 + payload.len() / long_step::BYTES_PER_UNIT);
         let extras = match self.writer.peer.version {
             _ if has_only_qos(headers) => Extras::default(),
             Version::V3 => Extras::expiry_only(headers),
