@@ -13,9 +13,10 @@ use super::limits::LONG_STEP_TIME;
 use super::lock::{Mutex, Rank};
 use super::tasks;
 use std::cell::{Cell, RefCell};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -140,6 +141,21 @@ impl Allowance {
             }
         });
         Poll::Ready(())
+    }
+
+    /// Runs `work`, and admits each of its polls as [`Self::poll_admit`] does, which holds for one.
+    ///
+    /// `work` may then wait at any `await` for this account's long steps. So across an `await` it
+    /// must hold nothing that such a step blocks on, and nothing that other accounts wait for.
+    pub async fn admit<F: Future + Unpin>(self: Arc<Self>, mut work: F) -> F::Output {
+        std::future::poll_fn(|cx| {
+            // A client that has logged in during this poll has changed its account.
+            let is_other = |payer: &mut Payer| !Arc::ptr_eq(&payer.allowance, &self);
+            drop(PAYER.with_borrow_mut(|payer| payer.take_if(is_other)));
+            ready!(self.poll_admit(cx));
+            Pin::new(&mut work).poll(cx)
+        })
+        .await
     }
 
     fn is_used_up(&self) -> bool {

@@ -146,9 +146,9 @@ pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), Ap
 /// Deletes a consumer of messages in the background, after its creation or deletion got no answer.
 /// No session has it, so it would keep its topic's messages for good.
 pub(super) fn discard(sessions: &Arc<Sessions>, name: Arc<str>) {
-    let (tasks, sessions) = (&sessions.ctx.tasks, sessions.clone());
-    tasks.spawn_abortable(async move {
-        let (api, names, mut was_missing) = (&sessions.api, [MESSAGES.0, &*name], false);
+    let own = sessions.clone();
+    sessions.spawn(async move {
+        let (api, names, mut was_missing) = (&own.api, [MESSAGES.0, &*name], false);
         for _ in 0..DISCARDS.0 {
             api.hub.env.clock().sleep(DISCARDS.1).await;
             match api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE, &names, &()).await {

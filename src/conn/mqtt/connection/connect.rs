@@ -16,6 +16,7 @@ use crate::conn::mqtt::{max_ack_pending, wall_ms, will};
 use crate::wire::connect::Connect as Options;
 use crate::wire::mqtt::answer::{code, connack, connack5};
 use crate::wire::mqtt::{Connect, Property, Reason, Refused, Version};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,7 +87,20 @@ impl Connection {
         let own = || Arc::new(credentials(&connect, reads_jwts));
         let is_anonymous = connect.user.is_none() && connect.password.is_none();
         let login = if is_anonymous { ctx.mqtt.anonymous.get_or_init(own).clone() } else { own() };
+        // Logins of all accounts share their threads, so this must not wait for one's allowance.
         self.inner.identify_by(login).await?;
+        self.allowance().admit(pin!(self.enter(connect, &granted, &options.mqtt))).await
+    }
+
+    /// Gives a client that has logged in its session, and answers its CONNECT.
+    async fn enter(
+        &mut self,
+        mut connect: Connect,
+        granted: &Granted,
+        options: &MqttOptions,
+    ) -> Result<(), Ended> {
+        let client = self.inner.who.client.clone();
+        let ctx = client.ctx();
         let sessions = ctx.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
         if self.version == Version::V5 {
             sessions.listen_for_replies();
@@ -95,13 +109,13 @@ impl Connection {
         let (session, present) = self.claim(&sessions, &connect).await?;
         self.stored_will = session.lock().will.as_ref().map(|will| will.seq);
         let link = Link { sessions, session };
-        self.client.set_max_inflight(max_ack_pending(&options.mqtt));
+        self.client.set_max_inflight(max_ack_pending(options));
         self.client.enter(link.clone());
         (self.link, self.will) = (Some(link.clone()), connect.will.take().map(Box::new));
         if connect.keep_alive_s > 0 {
             client.expect_every(Duration::from_millis(u64::from(connect.keep_alive_s) * 1500));
         }
-        self.accept(&connect, &granted, &link.session, present)?;
+        self.accept(&connect, granted, &link.session, present)?;
         client.log_debug("Client connected");
         if present {
             Box::pin(self.resume(&link)).await?;

@@ -10,6 +10,7 @@ use crate::conn::mqtt::names::SESSIONS;
 use crate::conn::mqtt::wall_ms;
 use crate::conn::mqtt::will::StoredWill;
 use crate::wire::mqtt::{Disconnect, Malformed, Reason};
+use std::pin::pin;
 use std::sync::Weak;
 
 impl Connection {
@@ -66,10 +67,10 @@ impl Connection {
         }
         self.client.gone.notify_one();
         if is_due {
-            self.end_stored_will(&link, is_kept).await;
+            self.allowance().admit(pin!(self.end_stored_will(&link, is_kept))).await;
         }
         if has_detached {
-            sessions.tend(session).await;
+            self.allowance().admit(pin!(sessions.tend(session))).await;
         }
     }
 

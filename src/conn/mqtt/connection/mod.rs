@@ -1,7 +1,8 @@
 //! Reads and processes what an MQTT client sends.
 //!
 //! PUBLISH packets, acks and most PUBRELs are handled inline, one batch per read. Packets that need a response
-//! from JetStream are handled one at a time, outside of the thread's batch.
+//! from JetStream are handled one at a time, outside of the thread's batch. What goes on after an
+//! `await` runs under the account's [`Allowance`] again, or its long steps could take all threads.
 //!
 //! ```text
 //! connect.rs      CONNECT
@@ -32,6 +33,7 @@ use crate::base::lazy_box::LazyBox;
 use crate::base::limits::{
     BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, READ_WINDOW_THROTTLED, TURN_TIME,
 };
+use crate::base::long_step::Allowance;
 use crate::base::net::Stream;
 use crate::base::small_map::SmallMap;
 use crate::broker::endpoint::flag;
@@ -46,6 +48,7 @@ use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Split, Version, Will, k
 use ended::{Ended, too_large};
 use publish::Outlet;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
 use unreleased::Unreleased;
@@ -214,7 +217,7 @@ impl Connection {
                     Ok(())
                 }
                 Turn::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,
-                Turn::Settle => Box::pin(self.settle()).await,
+                Turn::Settle => Box::pin(self.settle_admitted()).await,
                 Turn::Recall => Box::pin(self.recall_lost()).await,
                 Turn::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
@@ -244,7 +247,7 @@ impl Connection {
     /// Pauses, and takes a turn while the readers that share a limit with this one wait.
     async fn turn_after_pause(&mut self) -> Turn {
         // The answers to earlier messages must not wait for the pause.
-        if let Err(ended) = self.settle().await {
+        if let Err(ended) = self.settle_admitted().await {
             return Turn::End(ended);
         }
         let Some(throttle) = self.inner.who.client.throttle() else { return Turn::Yield };
@@ -497,13 +500,24 @@ impl Connection {
         if len > max.saturating_add(room) { Err(too_large(len, max)) } else { Ok(()) }
     }
 
+    /// The allowance of the client's account for long steps.
+    fn allowance(&self) -> Arc<Allowance> {
+        self.inner.who.account.long_steps.clone()
+    }
+
     /// Handles a packet that may need answers from JetStream.
     async fn packet(&mut self, kind: u8, body: &[u8]) -> Result<(), Ended> {
+        match kind {
+            kind::CONNECT if self.link.is_none() => self.connect(body).await,
+            _ => self.allowance().admit(pin!(self.packet_of_session(kind, body))).await,
+        }
+    }
+
+    async fn packet_of_session(&mut self, kind: u8, body: &[u8]) -> Result<(), Ended> {
         // Earlier messages must be stored before this packet is answered.
         self.settle().await?;
         match kind {
-            kind::CONNECT if self.link.is_some() => Err(Malformed::SecondConnect.into()),
-            kind::CONNECT => self.connect(body).await,
+            kind::CONNECT => Err(Malformed::SecondConnect.into()),
             kind::PUBREL => self.release_stored(Ack::read(kind, body)?.identifier).await,
             kind::SUBSCRIBE => self.subscribe(body).await,
             kind::UNSUBSCRIBE => self.unsubscribe(body).await,
@@ -522,6 +536,11 @@ impl Connection {
         self.client.is_settled()
             && !self.client.is_withholding()
             && !self.unreleased.as_ref().is_some_and(|all| all.is_releasing())
+    }
+
+    /// [`Self::settle`] as a turn of its own.
+    async fn settle_admitted(&mut self) -> Result<(), Ended> {
+        self.allowance().admit(pin!(self.settle())).await
     }
 
     /// Waits until the client's messages are stored, and sends the answers that wait for that.

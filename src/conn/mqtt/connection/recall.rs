@@ -18,6 +18,7 @@ use crate::conn::mqtt::names::{MESSAGES, RELEASES};
 use crate::wire::mqtt::Reason;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use std::pin::pin;
 use std::time::Duration;
 
 /// How long a client waits for the repeated deliveries.
@@ -96,6 +97,10 @@ impl Connection {
 
     /// Fetches the deliveries that are missing before a gap in the outbox.
     pub(super) async fn recall_lost(&mut self) -> Result<(), Ended> {
+        self.allowance().admit(pin!(self.close_gap())).await
+    }
+
+    async fn close_gap(&mut self) -> Result<(), Ended> {
         // The client's acks must reach the consumers first, or their messages would come again.
         self.settle().await?;
         if let Some(link) = &self.link

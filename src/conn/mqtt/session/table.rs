@@ -167,12 +167,16 @@ impl Sessions {
         let opened = new.start(&Wanted { replicas, insists, domain: &new.domain }).await;
         opened.inspect_err(|_| new.stop())?;
         let sweeper = new.clone();
-        ctx.tasks
-            .spawn_abortable(async move { sweeper.retained.sweep_markers(&sweeper.api).await });
+        new.spawn(async move { sweeper.retained.sweep_markers(&sweeper.api).await });
         let (keeper, watcher) = (new.clone(), new.clone());
-        ctx.tasks.spawn_abortable(async move { keeper.keep_deadlines().await });
-        ctx.tasks.spawn_abortable(async move { watcher.watch_servers().await });
+        new.spawn(async move { keeper.keep_deadlines().await });
+        new.spawn(async move { watcher.watch_servers().await });
         Ok(new)
+    }
+
+    /// Runs a task of the account, within its allowance for long steps.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.ctx.tasks.spawn_abortable(self.api.account.long_steps.clone().admit(Box::pin(task)));
     }
 
     async fn start(&self, wanted: &Wanted<'_>) -> Result<(), String> {
