@@ -9,12 +9,12 @@ use super::ended::Ended;
 use super::matches;
 use super::subscribe::Asked;
 use crate::broker::Posts;
-use crate::conn::mqtt::all;
 use crate::conn::mqtt::api::{Api, ApiError, Get, kind};
 use crate::conn::mqtt::consumers::Durable;
 use crate::conn::mqtt::delivery::outbox::{Progress, Source};
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::names::{MESSAGES, RELEASES};
+use crate::conn::mqtt::{Pace, all};
 use crate::wire::mqtt::Reason;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -111,10 +111,18 @@ impl Connection {
         Ok(())
     }
 
-    /// Loads the retained messages that the client has not acked, unless they were replaced.
+    /// Loads the retained messages that the client has not acked, unless they were replaced. As for a
+    /// SUBSCRIBE, they take at most `max_pending`.
     async fn reload_retained(&self, Link { sessions, session }: &Link) {
-        let (client, absent) = (&self.inner.who.client, session.lock().outbox.absent_retained());
+        let client = &self.inner.who.client;
+        let room = usize::try_from(client.ctx().settings.load().options.max_pending);
+        let absent = session.lock().outbox.absent_retained(room.unwrap_or(usize::MAX));
+        let mut pace = Pace::new(self.inner.who.hub.env.clock());
         for (number, source) in absent {
+            pace.keep().await;
+            if client.endpoint.closing().is_some() {
+                return;
+            }
             let Source::Retained { sid, subject, seq } = source else { continue };
             // The session may have gone to a user with other permissions.
             let terms = session.lock().live.routes.get(sid.as_bytes()).map(|route| route.terms);

@@ -97,17 +97,26 @@ impl Outbox {
         self.expected > 0
     }
 
-    /// The retained messages of an earlier connection, with their numbers.
-    pub(crate) fn absent_retained(&self) -> Vec<(u64, Source)> {
+    /// The first retained messages of an earlier connection that fit into `room` bytes, with their
+    /// numbers. Those that it has sent took no room then.
+    pub(crate) fn absent_retained(&self, mut room: usize) -> Vec<(u64, Source)> {
         let entries = self.tables.iter().flat_map(|tables| &tables.entries);
         let absent = entries
             .filter(|(_, entry)| entry.key().is_none() && matches!(entry.body, Body::Absent));
-        absent.map(|(number, entry)| (*number, entry.source.clone())).collect()
+        let fitting = absent.map_while(|(number, entry)| {
+            room = room.checked_sub(entry.size)?;
+            Some((*number, entry.source.clone()))
+        });
+        fitting.collect()
     }
 
-    /// Supplies one of [`Self::absent_retained`].
+    /// Supplies one of [`Self::absent_retained`], unless it is larger than it was. In a stream that
+    /// was created anew, its sequence names another message.
     pub(crate) fn supply(&mut self, number: u64, message: Outgoing<'_>) {
-        if let Some(tables) = &mut self.tables {
+        let fits = |entry: &Entry| ENTRY_SIZE + message.size() <= entry.size;
+        if let Some(tables) = &mut self.tables
+            && tables.entries.get(&number).is_some_and(fits)
+        {
             tables.hold(number, message);
         }
     }
