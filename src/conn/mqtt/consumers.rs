@@ -7,8 +7,10 @@ use super::session::subs::Filter;
 use super::session::table::Sessions;
 use super::streams::NewConsumer;
 use crate::base::duration::GoDuration;
+use crate::base::limits::MQTT_SUBJECT_MAX;
 use crate::config::mqtt::MqttOptions;
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
+use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +71,25 @@ impl Durable {
     }
 }
 
+impl Serialize for Durable {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.full().serialize(to)
+    }
+}
+
+/// What is read of a consumer's configuration in a record.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Recorded {
+    durable_name: String,
+    deliver_subject: String,
+    ack_wait: GoDuration,
+    max_ack_pending: i64,
+    mem_storage: bool,
+    inactive_threshold: GoDuration,
+    num_replicas: i64,
+}
+
 /// What the options say about new consumers.
 pub(super) fn configured(options: &MqttOptions) -> ConsumerConfig {
     let ns =
@@ -93,11 +114,27 @@ pub(super) fn of_messages(sid: &str, name: &str, inbox: &str, like: &ConsumerCon
     }
 }
 
-/// The consumer of the subscription `sid` in a record. Clients can write records, and the server
-/// creates the consumer with its own rights, so the record does not choose its subjects.
-pub(super) fn restored(sid: &str, stored: &ConsumerConfig) -> Option<Durable> {
+/// The consumer of the subscription `sid` in a record, and the id to keep it under. Clients can
+/// write records, and the server creates the consumer with its own rights, so the record does not
+/// choose its subjects.
+pub(super) fn restored(sid: String, stored: &Recorded) -> Option<(String, Box<Durable>)> {
     let (name, inbox) = (&stored.durable_name, stored.deliver_subject.strip_prefix(DELIVER)?);
-    (is_name(name) && is_name(inbox)).then(|| of_messages(sid, name, inbox, stored))
+    if !is_name(name) || !is_name(inbox) {
+        return None;
+    }
+    // No subscription has a longer id. Its consumer stays, to be deleted with the session.
+    let fits = sid.len() <= MQTT_SUBJECT_MAX + LEVEL_ABOVE.len();
+    let sid = if fits { sid } else { format!("{name} unused") };
+    let like = ConsumerConfig {
+        ack_wait: stored.ack_wait,
+        max_ack_pending: stored.max_ack_pending,
+        mem_storage: stored.mem_storage,
+        inactive_threshold: stored.inactive_threshold,
+        num_replicas: stored.num_replicas,
+        ..ConsumerConfig::default()
+    };
+    let config = Box::new(of_messages(&sid, name, inbox, &like));
+    Some((sid, config))
 }
 
 /// The consumer of PUBRELs for the session with this hash.

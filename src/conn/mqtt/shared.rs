@@ -11,7 +11,7 @@ use super::delivery::outbox::{Outbox, Sink};
 use super::delivery::writer::Writer;
 use super::names::{MESSAGES, SESSIONS};
 use super::session::table::Sessions;
-use super::session::{Session, read_record};
+use super::session::{Memberships, read_part};
 use super::{Pace, wall_ms};
 use crate::base::Mono;
 use crate::base::text::parse_u64;
@@ -127,11 +127,7 @@ async fn is_left_behind(sessions: &Sessions, marker: &Message) -> Result<bool, A
     let last = Get { last_by_subj: &subject, ..Get::default() };
     let stored = unless(sessions.api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE)?;
     let Some(stored) = stored else { return Ok(true) };
-    Ok(read_record(stored.seq, &stored.data).is_ok_and(|record| {
-        let session = Session::restore(stored.seq, record);
-        let state = session.lock();
-        state.subs.iter().all(|(filter, _)| filter.group().as_deref() != Some(group))
-    }))
+    Ok(read_part::<Memberships>(stored.seq, &stored.data).is_ok_and(|all| !all.has(group)))
 }
 
 /// The pull requests of a connection, by the name of their consumer.

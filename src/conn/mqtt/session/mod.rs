@@ -33,7 +33,9 @@ use crate::base::small_map::SmallMap;
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::connect::is_token;
+pub(super) use record::Memberships;
 use record::Record;
+use serde::de::DeserializeOwned;
 use std::sync::{Arc, Weak};
 use subs::Subs;
 use table::Sessions;
@@ -112,6 +114,14 @@ pub(super) struct Unsaved {
 
 /// Decodes the record with this sequence.
 pub(super) fn read_record(seq: u64, record: &[u8]) -> Result<Record, Unusable> {
+    read_part(seq, record)
+}
+
+/// Like [`read_record`], for the fields that `T` has.
+pub(super) fn read_part<T: DeserializeOwned + Default>(
+    seq: u64,
+    record: &[u8],
+) -> Result<T, Unusable> {
     let read = long_step::run_if(record.len() >= LONG_RECORD, || Decoder::default().decode(record));
     read.map_err(|e| {
         Unusable::Record(format!("unmarshal of session record at sequence {seq}: {e}"))

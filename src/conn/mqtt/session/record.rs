@@ -6,16 +6,28 @@
 use super::subs::{Filter, Terms};
 use super::{NEVER, State};
 use crate::base::json::is_zero;
-use crate::conn::mqtt::consumers;
+use crate::base::limits::{MQTT_CONSUMERS_MAX, MQTT_SHARED_MAX};
+use crate::base::long_step;
+use crate::conn::mqtt::consumers::{self, Durable, Recorded};
 use crate::conn::mqtt::will::StoredWill;
 use crate::model::ConsumerConfig;
+use crate::wire::json::{self, Decoder, Raw};
 use crate::wire::mqtt::Qos;
 use crate::wire::mqtt::packet::LENGTH_MAX;
 use crate::wire::mqtt::topic::{self, Pattern};
 use hashbrown::HashSet;
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
+
+/// The number of packet identifiers.
+const SENT_MAX: usize = 0xffff;
+
+/// By subscription id.
+type Consumers = BTreeMap<String, Box<Durable>>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,8 +41,8 @@ pub(crate) struct Record {
     clean: bool,
     #[serde(skip_serializing_if = "is_zero")]
     subs: BTreeMap<String, Qos>,
-    #[serde(skip_serializing_if = "is_zero")]
-    cons: BTreeMap<String, Option<Box<ConsumerConfig>>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "read_consumers")]
+    cons: Consumers,
     #[serde(skip_serializing_if = "is_zero")]
     pubrel: Option<Box<ConsumerConfig>>,
     #[serde(skip_serializing_if = "is_zero")]
@@ -50,10 +62,10 @@ struct V5 {
     /// The options of those in `subs` that have more than a QoS.
     #[serde(skip_serializing_if = "is_zero")]
     options: BTreeMap<String, Terms>,
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero", deserialize_with = "first::<_, _, MQTT_SHARED_MAX>")]
     shared: Vec<Shared>,
     /// What the client left unacked, in order.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero", deserialize_with = "first::<_, _, SENT_MAX>")]
     sent: Vec<Sent>,
 }
 
@@ -73,6 +85,79 @@ struct Sent {
     /// The packet identifier.
     id: u16,
     qos: Qos,
+}
+
+/// The shared subscriptions in a record. Each member that leaves a group reads those of others, so
+/// this decodes nothing else.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Memberships {
+    v5: Shares,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Shares {
+    #[serde(deserialize_with = "first::<_, _, MQTT_SHARED_MAX>")]
+    shared: Vec<Shared>,
+}
+
+impl Memberships {
+    pub(crate) fn has(self, group: &str) -> bool {
+        let mut all = self.v5.shared.into_iter().filter_map(Shared::checked);
+        all.any(|(filter, _)| filter.group().as_deref() == Some(group))
+    }
+}
+
+impl Shared {
+    fn checked(self) -> Option<(Filter, Terms)> {
+        let share = topic::is_share_name(&self.name).then(|| self.name.into())?;
+        checked(self.subject, Some(share), self.options)
+    }
+}
+
+/// The subscription, if a client could have made it.
+fn checked(subject: String, share: Option<Box<str>>, terms: Terms) -> Option<(Filter, Terms)> {
+    long_step::count(1 + subject.len() / 64);
+    let pattern = Pattern::checked(subject).ok()?;
+    let is_valid = terms.qos <= 2 && terms.id as usize <= LENGTH_MAX;
+    is_valid.then_some((Filter { pattern, share }, terms))
+}
+
+/// Decodes the consumers one at a time, and keeps only valid ones: a few bytes make an entry.
+fn read_consumers<'de, D: Deserializer<'de>>(from: D) -> Result<Consumers, D::Error> {
+    let (Raw(text), mut all) = (Raw::deserialize(from)?, Consumers::new());
+    if text == b"null" {
+        return Ok(all);
+    }
+    let members = json::members(&text).ok_or_else(|| D::Error::custom("cons is not an object"))?;
+    for (sid, config) in members {
+        if all.len() == MQTT_CONSUMERS_MAX {
+            break;
+        }
+        let stored: Recorded = Decoder::default().decode(config).map_err(D::Error::custom)?;
+        all.extend(consumers::restored(sid, &stored));
+    }
+    Ok(all)
+}
+
+/// Decodes the first `MAX` elements of a list.
+fn first<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    struct First<T>(usize, PhantomData<T>);
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for First<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<T>, A::Error> {
+            std::iter::from_fn(|| list.next_element().transpose()).take(self.0).collect()
+        }
+    }
+    from.deserialize_seq(First(MAX, PhantomData))
 }
 
 impl Record {
@@ -110,9 +195,7 @@ impl Record {
             id: id.to_owned(),
             clean: state.expiry_s == 0,
             subs,
-            cons: consumers
-                .map(|(sid, config)| (sid.clone(), Some(Box::new(config.full()))))
-                .collect(),
+            cons: consumers.map(|(sid, config)| (sid.clone(), config.clone())).collect(),
             pubrel: state.releases.as_ref().map(|config| Box::new(config.full())),
             v5: is_needed.then_some(v5),
         }
@@ -138,30 +221,22 @@ impl Record {
         let unreleased = u16::MAX.into();
         let mut state =
             State { is_v5, expiry_s: expiry, left_ms: left, will, unreleased, ..State::default() };
-        let own = self.subs.into_iter().map(|(subject, qos)| {
+        let own = self.subs.into_iter().filter_map(|(subject, qos)| {
             let terms = Terms { qos, ..options.get(&subject).copied().unwrap_or_default() };
-            (None, subject, terms)
+            checked(subject, None, terms)
         });
-        let shared = shared.into_iter().filter(|one| topic::is_share_name(&one.name));
-        let shared = shared.map(|one| (Some(one.name.into()), one.subject, one.options));
-        for (share, subject, terms) in own.chain(shared) {
-            let Ok(pattern) = Pattern::checked(subject) else { continue };
-            let filter = Filter { pattern, share };
-            let is_valid = terms.qos <= 2 && terms.id as usize <= LENGTH_MAX;
-            if is_valid && (filter.share.is_none() || state.subs.has_room_for(&filter)) {
+        for (filter, terms) in own.chain(shared.into_iter().filter_map(Shared::checked)) {
+            if state.subs.has_room_for(&filter) {
                 state.subs.insert(&filter, terms);
             }
         }
-        for (sid, stored) in self.cons {
-            if let Some(config) = stored.and_then(|stored| consumers::restored(&sid, &stored)) {
-                state.consumers.insert(sid, Box::new(config));
-            }
-        }
+        state.consumers = self.cons.into();
         state.releases = self.pubrel.map(|like| Box::new(consumers::of_releases(hash, &like)));
         if !sent.is_empty() {
             let names: HashSet<Arc<str>> =
                 state.consumers.values().map(|config| config.durable_name.clone()).collect();
             for Sent { consumer, seq, id, qos } in sent {
+                long_step::count(1);
                 if let Some(name) = names.get(consumer.as_str()) {
                     state.outbox.restore((name.clone(), seq), id, qos.clamp(1, 2));
                 }
