@@ -53,6 +53,11 @@ impl Durable {
         }
     }
 
+    /// The bytes of its name and subjects.
+    pub(super) fn text_len(&self) -> usize {
+        self.durable_name.len() + self.deliver_subject.len() + self.filter_subject.len()
+    }
+
     /// The whole configuration, for JetStream and for the session's record.
     pub(super) fn full(&self) -> ConsumerConfig {
         ConsumerConfig {

@@ -41,9 +41,10 @@ impl Cached {
 }
 
 impl State {
-    /// About its memory without the outbox, which has a budget of its own.
+    /// About its memory without the places in the outbox, which have a budget of their own.
     pub(super) fn cached_size(&self) -> usize {
-        SESSION_SIZE + self.record_size() + self.subs.len() * FILTER_SIZE
+        let subs = self.record_size() + self.subs.len() * FILTER_SIZE;
+        SESSION_SIZE + subs + self.outbox.completed_size()
     }
 }
 

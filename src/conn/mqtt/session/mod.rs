@@ -45,8 +45,8 @@ use thiserror::Error;
 pub(super) const NEVER: u32 = u32::MAX;
 /// Reading or writing a record of this many bytes is a long step.
 const LONG_RECORD: usize = 128 * 1024;
-/// About the bytes of a consumer in a record.
-const CONSUMER_SIZE: usize = 256;
+/// About the bytes of a consumer besides its texts, in a record as in memory.
+const CONSUMER_SIZE: usize = 192;
 
 /// The session of a client id.
 #[derive(Debug)]
@@ -264,8 +264,11 @@ impl State {
         std::ptr::eq(self.holder.as_ptr(), Arc::as_ptr(client))
     }
 
+    /// About the bytes of its subscriptions and consumers.
     fn record_size(&self) -> usize {
-        self.subs.bytes() + self.consumers.len() * CONSUMER_SIZE
+        let messages = self.consumers.iter().map(|(sid, config)| sid.len() + config.text_len());
+        let texts = messages.chain(self.releases.iter().map(|config| config.text_len()));
+        self.subs.bytes() + texts.map(|len| CONSUMER_SIZE + len).sum::<usize>()
     }
 
     fn after_leaving(&self, seconds: u32) -> Option<u64> {

@@ -152,6 +152,7 @@ impl Sessions {
         if let Some(watched) = self.watch.servers.lock().get_mut(origin) {
             watched.taken.push((session.hash.to_string(), seq));
         }
+        session.lock().outbox.park(&self.absent);
         self.add(session);
         drop(reserved);
         self.tend_after(session, Duration::ZERO);

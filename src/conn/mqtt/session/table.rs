@@ -325,7 +325,7 @@ impl Sessions {
     pub(super) fn has_room_for(&self, session: &Session, has_deadline: bool) -> bool {
         let (size, is_needed) = {
             let state = session.lock();
-            (state.cached_size(), has_deadline || !state.outbox.is_blank())
+            (session.id.len() + state.cached_size(), has_deadline || !state.outbox.is_blank())
         };
         let mut table = self.table.lock();
         !table.by_hash.contains(&*session.hash)

@@ -15,6 +15,8 @@ const GENERATION_TIME: Duration = Duration::from_secs(120);
 /// A generation ends early at this size, about 150 KB. For one consumer, that spans at least a million
 /// messages of the stream.
 const GENERATION_NODES: usize = 512;
+/// About the bytes of a node.
+const NODE_SIZE: usize = 320;
 
 #[derive(Debug, Default)]
 pub(super) struct Completed {
@@ -35,6 +37,12 @@ impl Completed {
         let before = seqs.nodes();
         seqs.insert(seq);
         self.nodes += seqs.nodes() - before;
+    }
+
+    /// About its memory.
+    pub(super) fn size(&self) -> usize {
+        let sets = self.generations.iter().flatten();
+        sets.map(|(name, seqs)| name.len() + (1 + seqs.nodes()) * NODE_SIZE).sum()
     }
 
     pub(super) fn contains(&self, (consumer, seq): &Key) -> bool {

@@ -415,10 +415,10 @@ impl Outbox {
 }
 
 impl Source {
-    /// The bytes that it does not share with others.
+    /// The bytes that it may be the only one to hold.
     fn size(&self) -> usize {
         match self {
-            Self::Retained { subject, .. } => subject.len(),
+            Self::Retained { sid, subject, .. } => sid.len() + subject.len(),
             Self::Consumer { ack, .. } => ack.len(),
             Self::Nowhere => 0,
         }

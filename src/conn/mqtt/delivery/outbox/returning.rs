@@ -7,6 +7,9 @@ use crate::wire::mqtt::Qos;
 use hashbrown::HashMap;
 use std::sync::Arc;
 
+/// The tables themselves, and the room for eleven entries that a `BTreeMap` takes with its first.
+const TABLES_SIZE: usize = size_of::<Tables>() + 11 * size_of::<(u64, Entry)>();
+
 impl Outbox {
     /// Frees the messages at the end of a connection. Their places and identifiers stay.
     pub(crate) fn rewind(&mut self) {
@@ -27,21 +30,27 @@ impl Outbox {
     /// so beyond the account's budget it forgets its places, as after a crash.
     pub(crate) fn park(&mut self, absent: &Arc<Tally>) {
         self.rewind();
+        self.tables.take_if(|tables| tables.entries.is_empty() && tables.releases.is_empty());
         let Some(tables) = &mut self.tables else { return };
-        let fits = |tables: &Tables| absent.bytes() + tables.places_size() <= MQTT_ABSENT_MAX;
-        if !fits(tables) {
+        let fits = |bytes: usize| absent.bytes() + bytes <= MQTT_ABSENT_MAX;
+        let mut bytes = tables.shrink();
+        if !fits(bytes) {
             // Their consumers still know of these, and the client never did.
             for number in tables.numbers(|entry| entry.identifier == 0 && entry.key().is_some()) {
                 tables.remove(number);
             }
-            tables.by_key.shrink_to_fit();
+            bytes = tables.shrink();
         }
-        if fits(tables) {
-            let bytes = tables.places_size();
+        if fits(bytes) {
             tables.charge.insert(absent.hold()).set(bytes);
         } else {
             self.tables = None;
         }
+    }
+
+    /// The memory for messages that were completed lately, which [`Self::park`] does not charge.
+    pub(crate) fn completed_size(&self) -> usize {
+        self.completed.as_ref().map_or(0, |completed| completed.size())
     }
 
     /// Whether a new outbox could take its place.
@@ -147,9 +156,17 @@ pub(crate) struct Progress {
 }
 
 impl Tables {
-    fn places_size(&self) -> usize {
-        let places = self.entries.values().map(|entry| ENTRY_SIZE + entry.source.size());
-        places.sum::<usize>() + self.releases.len() * ENTRY_SIZE
+    /// Frees the room that a longer queue has left in the hash tables. Returns the memory that stays.
+    fn shrink(&mut self) -> usize {
+        self.by_identifier.shrink_to_fit();
+        self.by_key.shrink_to_fit();
+        self.releases.shrink_to_fit();
+        let hashed = self.by_identifier.allocation_size()
+            + self.by_key.allocation_size()
+            + self.releases.allocation_size();
+        let places = self.entries.values().map(|entry| entry.source.size());
+        let releases = self.releases.values().map(|release| release.ack.len());
+        TABLES_SIZE + hashed + places.chain(releases).map(|len| ENTRY_SIZE + len).sum::<usize>()
     }
 
     /// Forgets the unsent retained messages beyond a limit. One short SUBSCRIBE can queue very many,

@@ -284,3 +284,17 @@ fn absent_sessions_share_a_budget() {
     first.rewind();
     assert_eq!(parked().identified().count(), 1);
 }
+
+#[test]
+fn an_absent_session_keeps_no_room_of_a_longer_queue() {
+    let absent = Arc::new(crate::base::tally::Tally::default());
+    let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
+    for (name, seq) in (0..5000).map(|seq| ("ended", seq)).chain([("kept", 0)]) {
+        let message = Outgoing { qos: 1, ..Outgoing::default() };
+        outbox.delivered((name.into(), seq), b"ack", false, message, &mut sink);
+    }
+    outbox.end(|source| source.is_of("", "ended"), false);
+    outbox.park(&absent);
+    let held = outbox.tables.as_ref().unwrap().by_key.allocation_size();
+    assert!(held < absent.bytes() && absent.bytes() < 4096);
+}
