@@ -335,6 +335,8 @@ pub const MQTT_ABSENT_MAX: usize = 128 * 1024 * 1024;
 pub const MQTT_ABSENT_SESSIONS_MAX: usize = 256 * 1024 * 1024;
 /// The same for those that can be read from their records without any loss.
 pub const MQTT_CACHED_SESSIONS_MAX: usize = 64 * 1024 * 1024;
+/// Most sessions of an account that a server remembers to have adopted from servers that are silent.
+pub const MQTT_ADOPTED_MAX: usize = 256 * 1024;
 /// Bytes by which the index of an account's retained messages may exceed its storage limit.
 pub const MQTT_INDEX_SLACK: usize = 16 * 1024 * 1024;
 /// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further

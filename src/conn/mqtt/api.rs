@@ -5,6 +5,7 @@ use super::names::{MESSAGES, is_name};
 use super::retained::Storing;
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::long_step;
 use crate::base::text::{go_duration, parse_u64, quote};
 use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hub, Post, Posts, service};
 use crate::wire::json::Decoder;
@@ -15,6 +16,7 @@ use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -248,6 +250,27 @@ impl Api {
         }
     }
 
+    /// Logs a notice within the account's budget.
+    pub(super) fn info(&self, line: fmt::Arguments<'_>) {
+        if self.account.may_log(&self.hub) {
+            self.hub.log.info(line);
+        }
+    }
+
+    /// Logs a warning within the account's budget.
+    pub(super) fn warn(&self, line: fmt::Arguments<'_>) {
+        if self.account.may_log(&self.hub) {
+            self.hub.log.warn(line);
+        }
+    }
+
+    /// Logs an error within the account's budget.
+    pub(super) fn error(&self, line: fmt::Arguments<'_>) {
+        if self.account.may_log(&self.hub) {
+            self.hub.log.error(line);
+        }
+    }
+
     /// The prefix of all reply subjects.
     pub(super) fn inbox(&self) -> String {
         format!("{RESERVED}JSA.{}.", self.server)
@@ -356,9 +379,9 @@ impl Api {
         if client.is_settled() {
             return;
         }
-        let of_client = |waiting: &Waiting| match waiting {
-            Waiting::Stored(stored) => Arc::ptr_eq(&stored.client, client),
-            Waiting::Request(_) => false,
+        let of_client = |waiting: &Waiting| {
+            long_step::count(1);
+            matches!(waiting, Waiting::Stored(stored) if Arc::ptr_eq(&stored.client, client))
         };
         let forgotten: Vec<_> =
             self.waiting.lock().extract_if(|_, waiting| of_client(waiting)).collect();
@@ -420,7 +443,7 @@ impl Api {
                 client.log_error(&self.account, &format!("unable to store message: {e}"));
                 reason = Reason::QUOTA;
             }
-            (Some(e), _) => client.fail(&e.to_string()),
+            (Some(e), _) => client.fail(&self.account, &e.to_string()),
         }
         // After a failure that closes the client, an ack would overtake the missing one.
         let is_open = client.endpoint.closing() != Some(CloseReason::ProtocolViolation);
@@ -528,6 +551,7 @@ impl Api {
         body: &impl Serialize,
     ) {
         let Ok(subject) = self.subject(operation, names) else { return };
+        long_step::count(1);
         let reply = self.reply(kind::UNREAD, "").0;
         service::publish(&self.hub, &self.endpoint, |posts| {
             posts.post(&self.post(subject.as_bytes(), &reply, b"", &encode(body)));

@@ -114,7 +114,7 @@ async fn ensure(
         let others = info.cluster.and_then(|cluster| cluster.replicas).map_or(0, |all| all.len());
         let replicas = others as i64 + 1;
         if wanted.insists && replicas != wanted.replicas {
-            api.hub.log.warn(format_args!(
+            api.warn(format_args!(
                 "MQTT {what} stream replicas mismatch: current is {replicas} but configuration is {} \
                  for '{account} > {}'",
                 wanted.replicas, config.name
@@ -165,7 +165,7 @@ async fn move_retained(api: &Api) -> Result<(), String> {
     struct Old {
         subject: String,
     }
-    let (log, clock) = (&api.hub.log, api.hub.env.clock());
+    let clock = api.hub.env.clock();
     let (start, mut seen, mut moved) = (clock.now(), 0, 0);
     loop {
         let next = Get { next_by_subj: OLD_RETAINED, ..Get::default() };
@@ -179,7 +179,7 @@ async fn move_retained(api: &Api) -> Result<(), String> {
                     .map_err(|e| e.to_string())?;
                 moved += 1;
             }
-            _ => log.warn(format_args!(
+            _ => api.warn(format_args!(
                 "    Unable to unmarshal retained message with sequence {}, skipping",
                 message.seq
             )),
@@ -196,7 +196,7 @@ async fn move_retained(api: &Api) -> Result<(), String> {
     }
     if seen > 0 {
         let took = crate::base::text::go_duration(clock.now().since(start));
-        log.info(format_args!(
+        api.info(format_args!(
             "Processed {seen} messages from '{OLD_RETAINED}', successfully transferred {moved} in {took}"
         ));
     }
@@ -211,7 +211,7 @@ fn is_of_a_topic(subject: &str) -> bool {
 /// Moves the sessions of an old server into the stream that holds them all.
 async fn move_sessions(api: &Api, domain: &str) {
     if let Err(problem) = try_move_sessions(api, domain).await {
-        api.hub.log.error(format_args!("Unable to transfer MQTT session streams: {problem}"));
+        api.error(format_args!("Unable to transfer MQTT session streams: {problem}"));
     }
 }
 
@@ -231,7 +231,6 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
     struct From {
         offset: usize,
     }
-    let log = &api.hub.log;
     let (mut offset, mut old) = (0, Vec::new());
     loop {
         let names: Names =
@@ -247,15 +246,15 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
     if old.is_empty() {
         return Ok(());
     }
-    log.info(format_args!("Transferring {} MQTT session streams...", old.len()));
+    api.info(format_args!("Transferring {} MQTT session streams...", old.len()));
     for name in &old {
-        log.info(format_args!("  Transferring stream {name:?} to {:?}", SESSIONS.0));
+        api.info(format_args!("  Transferring stream {name:?} to {:?}", SESSIONS.0));
         let last = Get { last_by_subj: name, ..Get::default() };
         let record = api.get(name, last).await?.data;
         let Some(Old { id }) =
             Decoder::default().decode(&record).ok().filter(|old: &Old| !old.id.is_empty())
         else {
-            log.warn(format_args!(
+            api.warn(format_args!(
                 "    Unable to unmarshal the content of this stream, may not be a legitimate MQTT session \
                  stream, skipping"
             ));
@@ -266,7 +265,7 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
         api.put((kind::STORE_SESSION, &hash), &subject, b"", &record).await?;
         api.request::<Nothing>(kind::DELETE_STREAM, "STREAM.DELETE", &[name], &()).await?;
     }
-    log.info(format_args!("Transfer of {} MQTT session streams done!", old.len()));
+    api.info(format_args!("Transfer of {} MQTT session streams done!", old.len()));
     Ok(())
 }
 

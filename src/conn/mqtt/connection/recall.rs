@@ -301,7 +301,7 @@ impl Pending {
         present.sort_unstable();
         let (mut seqs, mut seq) = (absent, self.info.ack_floor.stream_seq);
         let mut left = self.config.max_ack_pending.saturating_mul(2);
-        while left > 0 {
+        while left > 0 && may_wait() {
             let next = Get {
                 seq: seq.saturating_add(1),
                 next_by_subj: &self.config.filter_subject,
@@ -309,7 +309,7 @@ impl Pending {
             };
             match api.get(self.stream, next).await {
                 Ok(next) if next.seq <= self.info.delivered.stream_seq => seq = next.seq,
-                Err(problem) if problem.is_temporary() && may_wait() => {
+                Err(problem) if problem.is_temporary() => {
                     api.hub.env.clock().sleep(ELECTION_PAUSE).await;
                     continue;
                 }

@@ -179,9 +179,9 @@ impl Receiver {
     }
 
     /// Logs the error and closes the connection.
-    pub(crate) fn fail(&self, text: &str) {
+    pub(crate) fn fail(&self, account: &Account, text: &str) {
         if self.endpoint.close(CloseReason::ProtocolViolation) {
-            self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
+            self.log_error(account, text);
         }
     }
 

@@ -172,7 +172,7 @@ impl Index {
         position.rewind();
         let old = std::mem::replace(&mut *self.subjects.lock(), Subjects::new());
         long_step::run(|| drop(old));
-        api.hub.log.warn(format_args!(
+        api.warn(format_args!(
             "The index of retained MQTT messages of account {:?} is larger than its storage, reading the stream anew",
             api.account.name
         ));
@@ -184,7 +184,7 @@ impl Index {
         // The subject tree reserves the byte 0x7f (DEL).
         if subject.is_empty() || subject.contains(&0x7f) {
             let subject = String::from_utf8_lossy(subject);
-            return api.hub.log.warn(format_args!(
+            return api.warn(format_args!(
                 "Skipping retained message for subject {subject:?}: unsupported character 0x7f"
             ));
         }

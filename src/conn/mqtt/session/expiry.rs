@@ -109,7 +109,7 @@ impl Sessions {
             Err(problem) if problem.is(ApiError::WRONG_SEQUENCE) => return self.abandon(session),
             Err(problem) => {
                 let (id, account) = (&session.id, &self.api.account.name);
-                self.api.hub.log.warn(format_args!(
+                self.api.warn(format_args!(
                     "Unable to update MQTT session {id:?} of account {account:?}, trying again: {problem}"
                 ));
                 Some(FAILED)
@@ -144,7 +144,7 @@ impl Sessions {
         if is_over {
             self.remove(session);
             if let Err(problem) = session.clear(self, false).await {
-                self.api.hub.log.error(format_args!("{problem}"));
+                self.api.error(format_args!("{problem}"));
             }
             return Ok(None);
         }
@@ -188,7 +188,7 @@ impl Sessions {
             state.left_ms = None;
         }
         if let Err(unsaved) = session.save_quietly(self).await {
-            self.api.hub.log.warn(format_args!("{unsaved}"));
+            self.api.warn(format_args!("{unsaved}"));
         }
     }
 

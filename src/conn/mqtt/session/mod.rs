@@ -16,6 +16,7 @@ mod record;
 pub(super) mod subs;
 pub(super) mod table;
 
+use super::Pace;
 use super::api::{Api, ApiError, kind};
 use super::consumers::{self, Durable};
 use super::delivery::Routes;
@@ -232,8 +233,9 @@ impl Session {
         }
         let consumers = consumers.into_values().map(|config| (MESSAGES.0, config));
         let all: Vec<_> = consumers.chain(releases.map(|config| (RELEASES.0, config))).collect();
-        let mut deleted = Ok(());
+        let (mut deleted, mut pace) = (Ok(()), Pace::new(api.hub.env.clock()));
         for (stream, config) in all {
+            pace.keep().await;
             let name = &config.durable_name;
             // Go on after a failure, since the record may not name the others.
             if !waits || deleted.is_err() {

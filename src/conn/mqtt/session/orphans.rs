@@ -3,6 +3,7 @@
 
 use super::table::Sessions;
 use super::{Session, read_record};
+use crate::base::limits::MQTT_ADOPTED_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::conn::mqtt::api::{ApiError, Get, unless};
 use crate::conn::mqtt::names::{SESSIONS, is_name};
@@ -58,6 +59,15 @@ impl Watch {
         }
     }
 
+    /// Notes that the record with this hash and sequence was taken from a server.
+    fn note_taken(&self, server: &str, hash: &str, seq: u64) {
+        let mut servers = self.servers.lock();
+        let count: usize = servers.values().map(|watched| watched.taken.len()).sum();
+        if let Some(watched) = servers.get_mut(server).filter(|_| count < MQTT_ADOPTED_MAX) {
+            watched.taken.push((hash.to_owned(), seq));
+        }
+    }
+
     fn is_gone(&self, server: &str) -> bool {
         self.servers.lock().get(server).is_some_and(|watched| watched.missed >= MISSED_MAX)
     }
@@ -96,7 +106,11 @@ impl Sessions {
             }
             if answers { std::mem::take(&mut watched.taken) } else { Vec::new() }
         };
-        taken.iter().for_each(|(hash, seq)| self.announce(hash, *seq));
+        let mut pace = Pace::new(self.api.hub.env.clock());
+        for (hash, seq) in taken {
+            self.announce(&hash, seq);
+            pace.keep().await;
+        }
     }
 
     /// Reads all records, and adopts the orphans. Then checks the members of shared subscriptions.
@@ -149,9 +163,7 @@ impl Sessions {
             }
             return;
         }
-        if let Some(watched) = self.watch.servers.lock().get_mut(origin) {
-            watched.taken.push((session.hash.to_string(), seq));
-        }
+        self.watch.note_taken(origin, &session.hash, seq);
         session.lock().outbox.park(&self.absent);
         self.add(session);
         drop(reserved);

@@ -133,9 +133,6 @@ impl Sessions {
         let replicas = streams::replicas(ctx.hub.env.net(), &options).await;
         let name = &account.name;
         let place = domain.map(|domain| format!(" in domain {domain:?}")).unwrap_or_default();
-        ctx.hub.log.info(format_args!(
-            "Creating MQTT streams/consumers with replicas {replicas} for account {name:?}{place}"
-        ));
         let server = short_hash(&ctx.info.load().server_name);
         let timeout = match mqtt.js_api_timeout {
             Duration::ZERO => DEFAULT_API_TIMEOUT,
@@ -161,6 +158,9 @@ impl Sessions {
                 table: Mutex::new(Rank::Leaf, Table::default()),
             }
         });
+        new.api.info(format_args!(
+            "Creating MQTT streams/consumers with replicas {replicas} for account {name:?}{place}"
+        ));
         let keeper: Weak<dyn Keeper> = Arc::<Self>::downgrade(&new) as _;
         account.set_keeper(keeper);
         let insists = mqtt.stream_replicas != 0;
@@ -412,7 +412,7 @@ impl Sessions {
         self.remove(&session);
         if let Some(client) = holder {
             self.replaced(&session.id);
-            self.ctx.hub.log.warn(format_args!(
+            self.api.warn(format_args!(
                 "{} - Closing because a remote connection has started with the same client ID: {:?}",
                 client.endpoint.label(),
                 session.id
