@@ -1,11 +1,13 @@
 //! MQTT clients are bound by the same permissions and limits as others.
 
+mod bystanders;
 mod client;
 mod copies;
 mod imports;
 mod publishers;
 mod reader;
 mod records;
+mod returning;
 mod subscriptions;
 mod topics;
 

@@ -54,6 +54,74 @@ fn a_record_with_huge_numbers_opens() {
     continue_session(&broker, "all", json!({"a": 1, "b": 1, "c": 1}), cons);
 }
 
+/// The record of the client id `device`.
+fn stored_record(broker: &Broker) -> Value {
+    let last = json!({"last_by_subj": format!("$MQTT.sess.{}", short_hash("device"))});
+    let stored = broker.client("all").api_ok("STREAM.MSG.GET.$MQTT_sess", &last);
+    let data = stored["message"]["data"].as_str().unwrap().as_bytes();
+    serde_json::from_slice(&data_encoding::BASE64.decode(data).unwrap()).unwrap()
+}
+
+#[test]
+fn empty_consumers_in_a_record_take_little_memory() {
+    let broker = Broker::start(USERS);
+    broker.device("first", "all");
+    let before = broker.peak_memory();
+    let cons = (0..90_000).map(|n| (format!("{n:x}"), json!({}))).collect();
+    continue_session(&broker, "all", json!({}), Value::Object(cons));
+    assert!(broker.peak_memory() < before + 40);
+}
+
+#[test]
+fn a_record_brings_no_more_consumers_than_a_session_may_have() {
+    let broker = Broker::start(&format!("{USERS}\nmax_payload: 8MB"));
+    broker.device("first", "all");
+    let config = json!({"durable_name": "d", "deliver_subject": "$MQTT.sub.i"});
+    let cons = (0..16_400).map(|n| (n.to_string(), config.clone())).collect();
+    continue_session(&broker, "all", json!({}), Value::Object(cons));
+    assert_eq!(stored_record(&broker)["cons"].as_object().unwrap().len(), 16_384);
+}
+
+#[test]
+fn a_record_brings_no_more_filters_than_a_session_may_have() {
+    let broker = Broker::start(&format!("{USERS}\nmax_payload: 8MB"));
+    broker.device("first", "all");
+    let subs = (0..600).map(|n| (format!("{n:04000}"), json!(0))).collect();
+    continue_session(&broker, "all", Value::Object(subs), json!({}));
+    assert_eq!(stored_record(&broker)["subs"].as_object().unwrap().len(), (2 << 20) / 4005);
+}
+
+#[test]
+fn a_consumer_loses_an_overlong_id_and_still_ends_with_its_session() {
+    let broker = Broker::start(USERS);
+    broker.device("first", "all");
+    let (mut nats, config) = (broker.client("all"), consumer("long", "a", "$MQTT.sub.long"));
+    let create = json!({"stream_name": "$MQTT_msgs", "config": config});
+    nats.api_ok("CONSUMER.DURABLE.CREATE.$MQTT_msgs.long", &create);
+    let mut device =
+        continue_session(&broker, "all", json!({}), json!({"k".repeat(100_000): config}));
+    assert!(stored_record(&broker).to_string().len() < 1000);
+    device.send(b"\xe0\0");
+    while device.read().is_some() {}
+    broker.device("device", "all");
+    assert_eq!(nats.api_ok("CONSUMER.NAMES.$MQTT_msgs", &Value::Null)["total"], 0);
+}
+
+#[test]
+fn skipped_retained_messages_are_logged_within_the_budget() {
+    const COUNT: usize = 15_000;
+    let broker = Broker::start(USERS);
+    let mut writer = broker.device("writer", "all");
+    let mut nats = broker.client("all");
+    nats.send((0..COUNT).map(|n| format!("PUB $MQTT.rmsgs.\x7f{n} 0\r\n\r\n")).collect::<String>());
+    nats.flush();
+    writer.publish(QOS1 | RETAIN, "last", "kept");
+    broker.await_retained("last", true);
+    let lines = || broker.log().matches("Skipping retained message").count();
+    crate::kit::eventually("the budget is used up", || (lines() >= 10_000).then_some(()));
+    assert!(lines() < COUNT - 1000);
+}
+
 #[test]
 fn another_consumer_delivers_nothing_beyond_the_subscription() {
     let broker = Broker::start(USERS);
