@@ -6,6 +6,7 @@ use crate::model::StreamConfig;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The counted size that marks a deleted stream.
 const GONE: u64 = u64::MAX;
@@ -21,6 +22,11 @@ impl Stream {
     /// Locks the stream's state. Do not publish while holding the guard.
     pub fn lock(&self) -> Locked<'_> {
         Locked { stream: self, state: self.state.lock() }
+    }
+
+    /// Like [`Stream::lock`], if the lock becomes free within `limit`.
+    pub(super) fn lock_within(&self, limit: Duration) -> Option<Locked<'_>> {
+        Some(Locked { stream: self, state: self.state.lock_within(limit)? })
     }
 
     /// Subtracts a stopped or deleted stream from its account's usage.

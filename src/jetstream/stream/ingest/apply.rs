@@ -108,6 +108,10 @@ impl Turn<'_> {
         if !config.allow_rollup_hdrs || config.deny_purge || end == 1 {
             return Ok(());
         }
+        // Purging even an empty store takes several syncs.
+        if checked.rollup.is_some() && self.store.fast_state().messages == 0 {
+            return Ok(());
+        }
         let filter = match checked.rollup {
             // The subject may have wildcards: clients use that to purge many keys at once.
             Some(Rollup::Subject) => Some(Filter::of(&checked.subject)),

@@ -4,12 +4,13 @@
 //! After a restart, the entries since the last snapshot come again although the store may have
 //! them. Applying an entry a second time must therefore change nothing.
 
-use super::Turn;
 use super::answers::AckFields;
 use super::check::{Checked, Origin, asked_ttl_s};
 use super::counters::Counter;
 use super::directives::{Directives, given};
+use super::{SLOW_TURN, Turn};
 use crate::base::Rng;
+use crate::base::limits::LONG_STEP_BYTES;
 use crate::base::long_step::{self, BYTES_PER_UNIT};
 use crate::broker::Posts;
 use crate::jetstream::common::response;
@@ -38,16 +39,42 @@ pub enum Applied {
         /// How many entries before it are applied.
         done: usize,
     },
+    /// The others need a later turn with [`Pace::Patient`].
+    Slow {
+        /// How many entries are applied.
+        done: usize,
+    },
     /// The next entry is damaged, or of a kind that only a newer server knows.
     Unreadable,
     /// The store has failed, or is closed.
     Failed,
 }
 
+/// How long applying entries may hold the caller's thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// One turn, without purges or a long wait for the stream's lock. The thread may be the one
+    /// that reads the route of all groups.
+    Brief,
+    /// One turn, with at least one entry however long that takes.
+    Patient,
+    /// All entries in one turn.
+    Whole,
+}
+
+impl Pace {
+    /// Whether an entry may be applied at this pace.
+    fn admit(self, is_slow: bool) -> Result<(), ApplyError> {
+        if is_slow && self == Self::Brief { Err(ApplyError::Slow) } else { Ok(()) }
+    }
+}
+
 /// Why a replica cannot apply an entry.
 enum ApplyError {
     /// It first has to fetch the messages up to this sequence.
     Missing(u64),
+    /// It may take long; see [`Pace::Brief`].
+    Slow,
     Unreadable,
 }
 
@@ -59,6 +86,10 @@ pub struct OpenBatch {
     entries: Vec<Vec<u8>>,
     /// The log index at which the batch begins.
     since: u64,
+    /// The size of its entries.
+    bytes: usize,
+    /// One of its messages may purge others.
+    may_purge: bool,
 }
 
 impl Stream {
@@ -67,11 +98,13 @@ impl Stream {
         self: &Arc<Self>,
         entries: &[AppendEntry],
         done: usize,
+        pace: Pace,
         posts: &mut Posts,
     ) -> Applied {
         let (mut applied, mut refusal) = (Applied::Failed, None);
-        self.turn(posts, |turn| {
-            applied = turn.apply_committed(entries, done);
+        let limit = (pace == Pace::Brief).then_some(SLOW_TURN);
+        let has_run = self.turn_within(limit, posts, |turn| {
+            applied = turn.apply_committed(entries, done, pace);
             let is_other =
                 |error: &&StoreError| !matches!(error, StoreError::Closed | StoreError::Io(_));
             refusal = turn.failed.as_ref().filter(is_other).map(StoreError::to_string);
@@ -81,25 +114,41 @@ impl Stream {
         if let Some(refusal) = refusal {
             self.write_failed(&std::io::Error::other(refusal));
         }
-        applied
+        if has_run { applied } else { Applied::Slow { done } }
+    }
+
+    /// Whether only a part of a commit is applied, so that the state matches no index of the log.
+    pub(in crate::jetstream::stream) fn is_amid_commit(&self) -> bool {
+        self.lock().ingest.pipeline.as_ref().is_some_and(|pipeline| pipeline.partial.is_some())
     }
 }
 
 impl Turn<'_> {
-    pub(super) fn apply_committed(&mut self, entries: &[AppendEntry], done: usize) -> Applied {
+    pub(super) fn apply_committed(
+        &mut self,
+        entries: &[AppendEntry],
+        skipped: usize,
+        pace: Pace,
+    ) -> Applied {
         let Some(pipeline) = &mut self.ingest.pipeline else { return Applied::Failed };
+        pipeline.partial = None;
         // The next leader's entries may arrive before the leader change event, replacing this
         // leader's proposals.
         let term = entries.last().map_or(0, |last| last.header.term);
         pipeline.leading.take_if(|leading| leading.term < term);
         let items =
             entries.iter().flat_map(|entry| entry.entries().map(|item| (entry.index(), item)));
-        for (done, (index, item)) in items.enumerate().skip(done) {
+        let early_end = self.stream.ctx.hub.env.buggify("commit in parts").then_some(skipped + 1);
+        for (done, (index, item)) in items.enumerate().skip(skipped) {
+            if (self.is_spent || early_end == Some(done)) && pace != Pace::Whole {
+                return self.leave_rest(entries, done);
+            }
             if item.kind != EntryKind::Normal {
                 self.reject_open();
-            } else if let Err(obstacle) = self.apply_entry(index, item.data) {
+            } else if let Err(obstacle) = self.apply_entry(index, item.data, pace) {
                 return match obstacle {
                     ApplyError::Missing(last_seq) => Applied::Missing { last_seq, index, done },
+                    ApplyError::Slow => self.leave_rest(entries, done),
                     ApplyError::Unreadable => Applied::Unreadable,
                 };
             }
@@ -110,32 +159,53 @@ impl Turn<'_> {
         self.open_batch().map_or(Applied::All, |open| Applied::UpTo(open.since - 1))
     }
 
-    fn apply_entry(&mut self, index: u64, data: &[u8]) -> Result<(), ApplyError> {
+    /// Ends the turn after the first `done` of the entries.
+    fn leave_rest(&mut self, entries: &[AppendEntry], done: usize) -> Applied {
+        if let Some(pipeline) = self.ingest.pipeline.as_mut().filter(|_| done > 0) {
+            pipeline.partial = entries.first().map(|first| (first.index(), done));
+        }
+        Applied::Slow { done }
+    }
+
+    fn apply_entry(&mut self, index: u64, data: &[u8], pace: Pace) -> Result<(), ApplyError> {
         let entry = Entry::decode(data);
         if !matches!(entry, Some(Entry::Batched(..))) {
             self.reject_open();
         }
+        let mut may_be_slow = true;
         match entry {
             Some(Entry::Message(body)) => match body.message(&mut Vec::new()) {
                 // Upstream leaders send a source's flow control replies through the log.
                 Some(message) if message.subject.is_empty() && !message.is_skipped() => {}
                 Some(message) => {
+                    let directives = Directives::read(message.headers);
+                    pace.admit(directives.may_purge())?;
                     self.require(self.seq_before(&message))?;
-                    self.apply_message(&message, None);
+                    self.apply_message(&message, &directives, None);
+                    may_be_slow = directives.may_be_slow();
                 }
                 None => return Err(self.unknown_entry(data)),
             },
             Some(Entry::Batched(id, seq, ends, body)) => {
-                self.stage_batched(index, data, (id, seq), body)?;
+                self.stage_batched(index, data, (id, seq, ends), body, pace)?;
                 if ends {
                     self.apply_batch();
                 }
+                may_be_slow = ends;
             }
-            Some(Entry::Purge(purge)) => self.apply_purge(&purge),
-            Some(Entry::Delete(delete)) => self.apply_delete(&delete),
+            Some(Entry::Purge(purge)) => {
+                pace.admit(true)?;
+                self.apply_purge(&purge);
+            }
+            Some(Entry::Delete(delete)) => {
+                // Erasing rewrites a part of a file.
+                pace.admit(!delete.no_erase)?;
+                self.apply_delete(&delete);
+            }
             Some(Entry::Gap(gap)) => self.apply_gap(gap)?,
             None => return Err(self.unknown_entry(data)),
         }
+        self.count_step(may_be_slow);
         Ok(())
     }
 
@@ -187,14 +257,20 @@ impl Turn<'_> {
         &mut self,
         index: u64,
         data: &[u8],
-        (id, seq): (&[u8], u64),
+        (id, seq, ends): (&[u8], u64, bool),
         body: Body<'_>,
+        pace: Pace,
     ) -> Result<(), ApplyError> {
-        let before = body.message(&mut Vec::new()).map(|message| message.last_seq);
-        let before = before.ok_or_else(|| self.unknown_entry(data))?;
+        let read = |it: Message<'_>| (it.last_seq, Directives::read(it.headers).may_purge());
+        let read = body.message(&mut Vec::new()).map(read);
+        let (before, may_purge) = read.ok_or_else(|| self.unknown_entry(data))?;
+        let is_slow = |open: &mut OpenBatch| open.may_purge || open.bytes >= LONG_STEP_BYTES;
+        pace.admit(ends && (may_purge || self.open_batch().is_some_and(is_slow)))?;
         let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
         if let Some(open) = self.open_batch().filter(is_next) {
             open.entries.push(data.to_vec());
+            open.bytes += data.len();
+            open.may_purge |= may_purge;
             return Ok(());
         }
         self.reject_open();
@@ -202,8 +278,8 @@ impl Turn<'_> {
         self.require(before)?;
         let Some(pipeline) = &mut self.ingest.pipeline else { return Ok(()) };
         if seq == 1 {
-            let entries = vec![data.to_vec()];
-            pipeline.open = Some(OpenBatch { id: id.to_vec(), entries, since: index });
+            let (id, entries, bytes) = (id.to_vec(), vec![data.to_vec()], data.len());
+            pipeline.open = Some(OpenBatch { id, entries, since: index, bytes, may_purge });
         } else if before == self.store.last_seq() {
             // The batch has a gap. (With a lower `before`, it merely began before the snapshot.)
             pipeline.refused += 1;
@@ -224,6 +300,7 @@ impl Turn<'_> {
             {
                 self.apply_message(
                     &message,
+                    &Directives::read(message.headers),
                     (seq == count).then_some(AckFields::Batch(&id, count)),
                 );
             }
@@ -235,12 +312,17 @@ impl Turn<'_> {
     }
 
     /// Stores a message unless the store has it. `batch` is set if the message ends a batch.
-    fn apply_message(&mut self, message: &Message<'_>, batch: Option<AckFields<'_>>) {
+    fn apply_message(
+        &mut self,
+        message: &Message<'_>,
+        directives: &Directives<'_>,
+        batch: Option<AckFields<'_>>,
+    ) {
         let seq = self.seq_before(message).saturating_add(1);
         let applied = self.drop_diverged(seq, message).and_then(|()| match seq {
             seq if seq <= self.store.last_seq() => Ok(()),
             seq if message.is_skipped() => self.skip_through(seq),
-            _ => self.apply_next(message, batch),
+            _ => self.apply_next(message, directives, batch),
         });
         match applied {
             Ok(()) => {}
@@ -280,9 +362,9 @@ impl Turn<'_> {
     fn apply_next(
         &mut self,
         message: &Message<'_>,
+        directives: &Directives<'_>,
         batch: Option<AckFields<'_>>,
     ) -> Result<(), StoreError> {
-        let directives = Directives::read(message.headers);
         let config = &self.rules.config;
         if let Some(expected) = given(directives.expected_last_id)
             && expected != self.ingest.last_id
@@ -300,15 +382,15 @@ impl Turn<'_> {
         // All replicas must draw the same number for a `random()` transform.
         let mut rng = Rng::from_seed(message.last_seq ^ message.time_ns as u64);
         let subject = self.rules.subject(message.subject, &mut rng);
-        let mut checked = Checked::new(subject, message.headers, message.payload, &directives);
+        let mut checked = Checked::new(subject, message.headers, message.payload, directives);
         checked.time_ns = Some(message.time_ns);
-        checked.ttl_s = asked_ttl_s(&directives).unwrap_or(0);
+        checked.ttl_s = asked_ttl_s(directives).unwrap_or(0);
         checked.rollup = self.check_rollup(given(directives.rollup), Origin::Other).ok().flatten();
         if config.allow_msg_counter {
             let counter = Counter::read(&checked.headers, &checked.payload);
             checked.value = counter.map(|counter| counter.total.to_string());
         }
-        if let Err(e) = self.settle_ttl(&directives, &mut checked) {
+        if let Err(e) = self.settle_ttl(directives, &mut checked) {
             let name = &self.stream.name;
             self.stream.ctx.hub.log.debug(format_args!("Stream {name}: {e}"));
         }

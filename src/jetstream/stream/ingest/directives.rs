@@ -66,6 +66,11 @@ impl<'a> Directives<'a> {
         slow.into_iter().chain([&self.batch_commit]).any(Option::is_some)
     }
 
+    /// Whether storing the message may purge others.
+    pub fn may_purge(&self) -> bool {
+        given(self.rollup).is_some() || given(self.schedule_next) == Some(b"purge")
+    }
+
     /// The field for a header name, given without `Nats-`.
     fn slot(&mut self, key: &[u8]) -> Option<&mut Option<&'a [u8]>> {
         Some(match key {

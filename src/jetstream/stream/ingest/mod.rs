@@ -50,11 +50,11 @@ mod timers;
 mod traced;
 mod upkeep;
 
-pub use committed::Applied;
+pub use committed::{Applied, Pace};
 pub use inbox::{Inbox, MessageBuffer};
 pub use rate::RateInfo;
 pub use sourced::Sourced;
-pub use syncing::Syncer;
+pub use syncing::{Syncer, delivered};
 
 use super::readers::Readers;
 use super::removals::Removals;
@@ -291,16 +291,27 @@ impl Stream {
     /// Runs `work` under the stream's lock. Its output goes to `posts`, or is parked until the
     /// messages are durable.
     fn turn(self: &Arc<Self>, posts: &mut Posts, work: impl FnOnce(&mut Turn<'_>)) {
-        let Some(account) = self.account.upgrade() else { return };
+        self.turn_within(None, posts, work);
+    }
+
+    /// Like [`Stream::turn`]. Returns false if another thread has the lock for longer than `limit`.
+    fn turn_within(
+        self: &Arc<Self>,
+        limit: Option<Duration>,
+        posts: &mut Posts,
+        work: impl FnOnce(&mut Turn<'_>),
+    ) -> bool {
+        let Some(account) = self.account.upgrade() else { return true };
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
         let options = self.ctx.options.load();
         let mark = posts.mark();
         let mut parked = Posts::default();
         let (wants_sync, armed, failed) = {
-            let mut state = self.lock();
+            let state = limit.map_or_else(|| Some(self.lock()), |limit| self.lock_within(limit));
+            let Some(mut state) = state else { return false };
             let State { store, readers, removals, ingest } = &mut *state;
             if ingest.is_closed {
-                return;
+                return true;
             }
             let is_file = matches!(store, Store::File(_));
             // A replicated stream syncs its Raft log instead.
@@ -376,6 +387,7 @@ impl Stream {
                 ));
             }
         }
+        true
     }
 }
 
@@ -505,6 +517,17 @@ impl Turn<'_> {
         some.end
     }
 
+    /// Counts a message or an entry against the turn's time. Every loop over those calls this, and
+    /// ends once the turn [`is_spent`](Turn::is_spent).
+    #[inline]
+    fn count_step(&mut self, may_be_slow: bool) {
+        self.taken += 1;
+        if may_be_slow || self.taken.is_multiple_of(TIMED_EVERY) {
+            let now = self.stream.ctx.hub.env.clock().now();
+            self.is_spent = now.since(self.began) >= SLOW_TURN;
+        }
+    }
+
     /// Ingests one message, and acks it if it has a reply subject.
     fn take(&mut self, message: &Incoming<'_>) {
         if self.failed.is_some() || self.waits(message) {
@@ -517,11 +540,7 @@ impl Turn<'_> {
         let headers = directives::stored(message.headers);
         let message = &Incoming { headers: &headers, ..*message };
         let directives = Directives::read(message.headers);
-        self.taken += 1;
-        if directives.may_be_slow() || self.taken.is_multiple_of(TIMED_EVERY) {
-            let now = self.stream.ctx.hub.env.clock().now();
-            self.is_spent = now.since(self.began) >= SLOW_TURN;
-        }
+        self.count_step(directives.may_be_slow());
         if let Some(place) = fast::BatchPosition::read(relayed.as_deref().unwrap_or(message.reply))
         {
             return self.take_fast(message, &directives, place);

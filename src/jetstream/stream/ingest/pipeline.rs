@@ -6,7 +6,7 @@
 //! order stays.
 
 use super::check::Checked;
-use super::committed::OpenBatch;
+use super::committed::{OpenBatch, Pace};
 use super::counters::Counter;
 use super::directives::{Directives, given};
 use super::inbox::MessageBuffer;
@@ -22,7 +22,7 @@ use crate::jetstream::stream::replica::entries::MESSAGE;
 use crate::jetstream::stream::replica::{Delete, Gap, Message, batch_head};
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::{DiscardPolicy, RetentionPolicy};
-use crate::raft::wire::{Batch, EntryKind};
+use crate::raft::wire::{AppendEntry, Batch, EntryKind};
 use crate::store::stream::{Filter, NewMessage};
 use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 use std::collections::VecDeque;
@@ -55,6 +55,8 @@ pub struct Pipeline {
     pub position: Option<u64>,
     /// An atomic batch whose last message is not committed yet.
     pub open: Option<OpenBatch>,
+    /// A commit that takes several turns: its first index, and how many entries are applied.
+    pub partial: Option<(u64, usize)>,
     /// The progress of open fast batches.
     pub fast: super::fast::Committed,
     /// Only on the leader.
@@ -302,7 +304,10 @@ impl Stream {
         self.turn_outside_delivery(|turn| {
             turn.ingest.propose_all(self, turn.posts);
             let entries = self.group().map(|group| group.unapplied()).unwrap_or_default();
-            turn.apply_committed(&entries, 0);
+            let partial = turn.ingest.pipeline.as_ref().and_then(|pipeline| pipeline.partial);
+            let first = entries.first().map(AppendEntry::index);
+            let done = partial.filter(|(index, _)| first == Some(*index)).map_or(0, |it| it.1);
+            turn.apply_committed(&entries, done, Pace::Whole);
             if let Some(mut pipeline) = turn.ingest.pipeline.take() {
                 turn.take_ready(&mut pipeline.waiting);
             }

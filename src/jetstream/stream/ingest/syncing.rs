@@ -69,7 +69,7 @@ impl Syncable for Syncer {
     }
 }
 
-/// Wakes a task that waits for a sync.
+/// Wakes a task that waits for output to be sent.
 #[derive(Debug)]
 struct Waker(mpsc::Sender<()>);
 
@@ -78,6 +78,14 @@ impl Work for Waker {
         // This fails only if the task has stopped waiting.
         let _ = self.0.try_send(());
     }
+}
+
+/// Wakes its reader once the messages in `posts` are delivered or dropped. A task that goes on with
+/// a turn's work waits for that, so that its own output does not overtake them.
+pub fn delivered(posts: &mut Posts) -> mpsc::Receiver<()> {
+    let (waker, delivered) = mpsc::channel(1);
+    posts.later(Arc::new(Waker(waker)));
+    delivered
 }
 
 impl Stream {

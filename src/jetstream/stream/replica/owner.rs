@@ -4,12 +4,13 @@ use super::Replica;
 use crate::broker::{Posts, service};
 use crate::jetstream::events;
 use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
-use crate::jetstream::stream::ingest::Applied;
+use crate::jetstream::stream::ingest::{Applied, Pace, delivered};
 use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::{AppendEntry, PeerId};
 use crate::store::stream::StoreError;
 use crate::store::stream_state::EncodedStreamState;
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 impl Replica {
@@ -75,36 +76,44 @@ impl Replica {
         }
     }
 
-    /// Applies committed entries, except for the first `done` of them.
+    /// Applies committed entries. A task goes on with those that take long, or that follow missing
+    /// messages.
     fn apply(
         self: Arc<Self>,
         stream: Arc<Stream>,
         group: &Arc<Group>,
-        (entries, done): (Vec<AppendEntry>, usize),
+        entries: Vec<AppendEntry>,
         posts: &mut Posts,
     ) -> ApplyResult {
-        let (last_seq, index, done) = match self.apply_by_age(&stream, &entries, done, posts) {
-            Applied::All => return ApplyResult::Done,
-            Applied::UpTo(index) => return ApplyResult::UpTo(index),
-            Applied::Missing { last_seq, index, done } => (last_seq, index, done),
-            Applied::Unreadable => return ApplyResult::Unreadable,
-            Applied::Failed => {
-                let group = group.clone();
-                stream.ctx.tasks.spawn_blocking(move || {
-                    group.step_down(None);
-                });
-                return ApplyResult::Stopped;
-            }
-        };
-        let own = group.clone();
+        let mut applied = self.apply_by_age(&stream, &entries, 0, Pace::Brief, posts);
+        if let ControlFlow::Break(result) = conclude(&stream, group, applied) {
+            return result;
+        }
+        let (own, mut sent) = (group.clone(), delivered(posts));
         group.finish_in_task(async move {
-            let mut result = ApplyResult::Stopped;
-            if self.catch_up(&stream, &own, last_seq, index - 1).await {
+            loop {
+                let done = match conclude(&stream, &own, applied) {
+                    ControlFlow::Continue(done) => done,
+                    ControlFlow::Break(result) => return result,
+                };
+                sent.recv().await;
+                if let Applied::Missing { last_seq, index, .. } = applied
+                    && !self.catch_up(&stream, &own, last_seq, index - 1).await
+                {
+                    return ApplyResult::Stopped;
+                }
+                if !self.lifecycle.has(&own) {
+                    return ApplyResult::Stopped;
+                }
                 service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-                    result = self.apply(stream.clone(), &own, (entries, done), posts);
+                    applied = self.apply_by_age(&stream, &entries, done, Pace::Patient, posts);
+                    sent = delivered(posts);
                 });
+                if matches!(applied, Applied::Slow { .. }) {
+                    // Each turn is a job of its own, so that other blocking work gets the thread.
+                    tokio::task::yield_now().await;
+                }
             }
-            result
         })
     }
 
@@ -114,19 +123,20 @@ impl Replica {
         stream: &Arc<Stream>,
         entries: &[AppendEntry],
         mut done: usize,
+        pace: Pace,
         posts: &mut Posts,
     ) -> Applied {
         if let Some(last_old) = self.opened.last_old_index()
             && let Some(first_new) = entries.iter().position(|entry| entry.index() > last_old)
         {
             let old = &entries[..first_new];
-            match stream.apply_committed(old, done, posts) {
+            match stream.apply_committed(old, done, pace, posts) {
                 Applied::All | Applied::UpTo(_) => self.opened.end_old(stream),
                 obstacle => return obstacle,
             }
             done = done.max(old.iter().flat_map(AppendEntry::entries).count());
         }
-        stream.apply_committed(entries, done, posts)
+        stream.apply_committed(entries, done, pace, posts)
     }
 
     /// Logs the lost quorum and publishes its advisory.
@@ -143,6 +153,29 @@ impl Replica {
     }
 }
 
+/// The result of a commit, or how many of its entries are applied if others are left.
+fn conclude(
+    stream: &Stream,
+    group: &Arc<Group>,
+    applied: Applied,
+) -> ControlFlow<ApplyResult, usize> {
+    ControlFlow::Break(match applied {
+        Applied::Missing { done, .. } | Applied::Slow { done } => {
+            return ControlFlow::Continue(done);
+        }
+        Applied::All => ApplyResult::Done,
+        Applied::UpTo(index) => ApplyResult::UpTo(index),
+        Applied::Unreadable => ApplyResult::Unreadable,
+        Applied::Failed => {
+            let group = group.clone();
+            stream.ctx.tasks.spawn_blocking(move || {
+                group.step_down(None);
+            });
+            ApplyResult::Stopped
+        }
+    })
+}
+
 impl Owner for Replica {
     fn on_event(
         self: Arc<Self>,
@@ -154,7 +187,7 @@ impl Owner for Replica {
             return ApplyResult::Stopped;
         };
         match event {
-            Event::Committed(entries) => self.apply(stream, group, (entries, 0), posts),
+            Event::Committed(entries) => self.apply(stream, group, entries, posts),
             Event::LeaderAt(index) => {
                 self.opened.note_leader_at(index);
                 ApplyResult::Done
@@ -172,7 +205,9 @@ impl Owner for Replica {
         let stream = self.stream.upgrade()?;
         // After an interrupted repair, the store is behind the applied entries.
         let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
-        stream.encoded_state(self.node().as_deref()).filter(|_| is_whole)
+        stream
+            .encoded_state(self.node().as_deref())
+            .filter(|_| is_whole && !stream.is_amid_commit())
     }
 
     fn save(&self) -> io::Result<()> {
