@@ -295,6 +295,12 @@ pub const MAX_HELD_READS: usize = 128 << 20;
 /// higher, that applies.
 pub const RESERVED_ID_BYTES: usize = 16 << 20;
 
+/// The messages that wait for an account's streams may always take this many times the bytes that
+/// may wait for one stream.
+pub const RESERVED_QUEUES: usize = 4;
+/// They may also take the account's storage limit, up to this many bytes.
+pub const MAX_QUEUED_BYTES: usize = 1 << 30;
+
 /// Most bytes of an account's latency reports that wait for the responder's server.
 pub const WAITING_REPORTS_MAX: usize = 16 << 20;
 /// Most bytes of messages that the sources of an account hold before their origins have answered.

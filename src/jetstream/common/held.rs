@@ -20,4 +20,6 @@ pub struct HeldMemory {
     pub restored: Arc<Tally>,
     /// Messages that reached a source before its origin's answer.
     pub early: Arc<Tally>,
+    /// Messages that wait for their stream.
+    pub queued: Arc<Tally>,
 }

@@ -1,6 +1,6 @@
 //! The right to ingest into a stream, which one thread or piece of work holds at a time.
 
-use super::{HOLD, MessageBuffer};
+use super::{HOLD, Queued};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::stream::Stream;
@@ -42,7 +42,7 @@ impl DrainGuard {
     }
 
     /// Stores messages from `next` on. If a turn runs out of time, returns the first that is left.
-    fn store(&self, buffered: &MessageBuffer, mut next: usize, posts: &mut Posts) -> Option<usize> {
+    fn store(&self, buffered: &Queued, mut next: usize, posts: &mut Posts) -> Option<usize> {
         while next < buffered.len() {
             let some = next..buffered.len().min(next + HOLD);
             next = some.end;
@@ -56,7 +56,7 @@ impl DrainGuard {
 
     /// Leaves the messages from `next` on until the acks so far are sent and others had their turn.
     /// Later messages wait in the inbox meanwhile, so the order stays.
-    pub fn postpone(self, buffered: MessageBuffer, next: usize, posts: &mut Posts) {
+    pub fn postpone(self, buffered: Queued, next: usize, posts: &mut Posts) {
         posts.later(Arc::new(Postponed(Mutex::new(Rank::Leaf, Some((self, buffered, next))))));
     }
 }
@@ -72,7 +72,7 @@ impl Drop for DrainGuard {
 
 /// The arguments of [`DrainGuard::postpone`].
 #[derive(Debug)]
-struct Postponed(Mutex<Option<(DrainGuard, MessageBuffer, usize)>>);
+struct Postponed(Mutex<Option<(DrainGuard, Queued, usize)>>);
 
 impl Work for Postponed {
     fn run(self: Arc<Self>, posts: &mut Posts) {

@@ -5,8 +5,11 @@
 
 use super::Incoming;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::{Held, Tally};
 use crate::base::{Clock, Mono};
 use crate::broker::Arrival;
+use std::ops::Deref;
+use std::sync::Arc;
 
 /// Copies of messages, one after the other in one buffer.
 #[derive(Clone, Debug, Default)]
@@ -14,8 +17,6 @@ pub struct MessageBuffer {
     buffer: Vec<u8>,
     /// The end offsets of each message's subject, reply, headers and payload.
     ends: Vec<[usize; 4]>,
-    /// When the first one arrived, if they wait for a turn.
-    pub arrived: Mono,
 }
 
 impl MessageBuffer {
@@ -66,6 +67,64 @@ impl MessageBuffer {
     }
 }
 
+/// The limits on messages that wait for a stream.
+#[derive(Debug)]
+pub struct QueueLimits {
+    /// The most messages in one queue.
+    pub messages: usize,
+    /// The most bytes in one queue.
+    pub bytes: usize,
+    /// What all queues of the account hold.
+    pub account: Arc<Tally>,
+    /// The most bytes in those.
+    pub account_bytes: usize,
+}
+
+/// Messages that wait for a stream. They count against its account until they are dropped.
+#[derive(Debug, Default)]
+pub struct Queued {
+    messages: MessageBuffer,
+    held: Option<Held>,
+    /// When the first one arrived.
+    pub arrived: Mono,
+}
+
+impl Queued {
+    /// The memory that a message takes besides its parts.
+    const OVERHEAD: usize = size_of::<[usize; 4]>();
+
+    /// Adds copies of the messages up to the first that exceeds a limit. Returns how many.
+    pub fn add<'a>(
+        &mut self,
+        messages: impl IntoIterator<Item = Incoming<'a>>,
+        limits: &QueueLimits,
+    ) -> usize {
+        let room = limits.account_bytes.saturating_sub(limits.account.bytes());
+        let (own, mut added, mut grown) = (&mut self.messages, 0, 0);
+        for message in messages {
+            let more = grown + message.len() + Self::OVERHEAD;
+            if own.len() >= limits.messages
+                || own.bytes() + message.len() > limits.bytes
+                || more > room
+            {
+                break;
+            }
+            own.push(&message);
+            (added, grown) = (added + 1, more);
+        }
+        self.held.get_or_insert_with(|| limits.account.hold()).grow(grown);
+        added
+    }
+}
+
+impl Deref for Queued {
+    type Target = MessageBuffer;
+
+    fn deref(&self) -> &MessageBuffer {
+        &self.messages
+    }
+}
+
 /// The result of offering messages to a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum OfferResult {
@@ -83,7 +142,7 @@ pub struct Inbox(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    buffered: MessageBuffer,
+    buffered: Queued,
     /// A thread is ingesting.
     is_busy: bool,
 }
@@ -95,12 +154,11 @@ impl Default for Inbox {
 }
 
 impl Inbox {
-    /// Makes the caller the ingesting thread, or else queues the messages, up to `max` messages and
-    /// `max_bytes`.
+    /// Makes the caller the ingesting thread, or else queues the messages within `limits`.
     pub fn offer(
         &self,
         arrivals: &[Arrival<'_>],
-        (max, max_bytes): (usize, usize),
+        limits: impl FnOnce() -> Option<QueueLimits>,
         clock: &Clock,
     ) -> OfferResult {
         let mut waiting = self.0.lock();
@@ -111,19 +169,15 @@ impl Inbox {
         if waiting.buffered.is_empty() {
             waiting.buffered.arrived = clock.now();
         }
-        for (left, arrival) in arrivals.iter().enumerate() {
-            let message = Incoming::new(arrival);
-            let buffered = &mut waiting.buffered;
-            if buffered.len() >= max || buffered.bytes() + message.len() > max_bytes {
-                return OfferResult::Full(left);
-            }
-            buffered.push(&message);
+        let messages = arrivals.iter().map(Incoming::new);
+        match limits().map_or(0, |limits| waiting.buffered.add(messages, &limits)) {
+            added if added < arrivals.len() => OfferResult::Full(added),
+            _ => OfferResult::Left,
         }
-        OfferResult::Left
     }
 
     /// Takes the queued messages. After `None` the caller is no longer the ingesting thread.
-    pub fn take(&self) -> Option<MessageBuffer> {
+    pub fn take(&self) -> Option<Queued> {
         let mut waiting = self.0.lock();
         waiting.is_busy = !waiting.buffered.is_empty();
         waiting.is_busy.then(|| std::mem::take(&mut waiting.buffered))

@@ -51,7 +51,7 @@ mod traced;
 mod upkeep;
 
 pub use committed::{Applied, Pace};
-pub use inbox::{Inbox, MessageBuffer};
+pub use inbox::{Inbox, MessageBuffer, QueueLimits, Queued};
 pub use rate::RateInfo;
 pub use sourced::Sourced;
 pub use syncing::{Syncer, delivered};
@@ -59,6 +59,7 @@ pub use syncing::{Syncer, delivered};
 use super::readers::Readers;
 use super::removals::Removals;
 use super::{JsAccount, State, Store, Stream};
+use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service};
@@ -222,7 +223,13 @@ impl Stream {
         if self.ctx.is_disk_stalled() && self.syncs.get().is_some() {
             return self.refuse_full(arrivals, posts);
         }
-        match self.inbox.offer(arrivals, self.waiting_max(), self.ctx.hub.env.clock()) {
+        // Dropping the last reference to an account takes locks, so this outlives the inbox's.
+        let mut account = None;
+        let limits = || {
+            account = self.account.upgrade();
+            account.as_ref().map(|account| self.queue_limits(account))
+        };
+        match self.inbox.offer(arrivals, limits, self.ctx.hub.env.clock()) {
             OfferResult::Begin => {}
             OfferResult::Left => return,
             OfferResult::Full(left) => return self.refuse_full(&arrivals[left..], posts),
@@ -236,10 +243,14 @@ impl Stream {
                 taken = turn.take_arrivals(some);
             });
             if taken < some.len() {
-                let mut buffered = MessageBuffer::default();
+                let mut buffered = Queued::default();
                 buffered.arrived = arrived.unwrap_or_default();
                 let rest = &arrivals[part * HOLD + taken..];
-                rest.iter().for_each(|arrival| buffered.push(&Incoming::new(arrival)));
+                if let Some(account) = drain_guard.stream.account.upgrade() {
+                    let limits = drain_guard.stream.queue_limits(&account);
+                    let added = buffered.add(rest.iter().map(Incoming::new), &limits);
+                    drain_guard.stream.refuse_full(&rest[added..], posts);
+                }
                 return drain_guard.postpone(buffered, 0, posts);
             }
         }
@@ -249,16 +260,19 @@ impl Stream {
 
 impl Stream {
     /// The limits on buffered messages and bytes.
-    fn waiting_max(&self) -> (usize, usize) {
+    pub(super) fn queue_limits(&self, account: &JsAccount) -> QueueLimits {
         let options = self.ctx.options.load();
         let or = |limit: i64, default| {
             usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(default)
         };
-        let (messages, bytes) = WAITING_MAX;
-        (
-            or(options.stream_max_buffered_msgs, messages),
-            or(options.stream_max_buffered_size, bytes),
-        )
+        let bytes = or(options.stream_max_buffered_size, WAITING_MAX.1);
+        let storage = account.storage_max(&self.config.load()).min(MAX_QUEUED_BYTES);
+        QueueLimits {
+            messages: or(options.stream_max_buffered_msgs, WAITING_MAX.0),
+            bytes,
+            account: account.held.queued.clone(),
+            account_bytes: bytes.saturating_mul(RESERVED_QUEUES).max(storage),
+        }
     }
 
     #[cold]
@@ -506,7 +520,7 @@ impl Turn<'_> {
     }
 
     /// Ingests these messages until the turn is spent. Returns the first one that is left.
-    fn ingest_buffered(&mut self, buffered: &MessageBuffer, some: Range<usize>) -> usize {
+    fn ingest_buffered(&mut self, buffered: &Queued, some: Range<usize>) -> usize {
         self.arrived = buffered.arrived;
         for at in some.clone() {
             if self.is_spent {

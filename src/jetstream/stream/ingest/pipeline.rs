@@ -9,7 +9,7 @@ use super::check::Checked;
 use super::committed::{OpenBatch, Pace};
 use super::counters::Counter;
 use super::directives::{Directives, given};
-use super::inbox::MessageBuffer;
+use super::inbox::{QueueLimits, Queued};
 use super::timers::Task;
 use super::{HOLD, Incoming, IngestState, Turn};
 use crate::base::Mono;
@@ -36,6 +36,8 @@ const BATCH_BYTES: usize = 256 << 10;
 const GATHER_BYTES: usize = 16 << 10;
 /// New messages wait once this many bytes are in flight, so that a route's buffer cannot overflow.
 const IN_FLIGHT_BYTES: u64 = 16 << 20;
+/// The size at which a new chunk of waiting messages is started.
+const CHUNK_BYTES: usize = 1 << 20;
 /// Bytes that the checks may add to a message: a counter's value, a time to live.
 const GROWTH: u64 = 1024;
 /// Gaps up to this length are proposed as skipped messages, which servers before 2.14 can read.
@@ -67,7 +69,7 @@ pub struct Pipeline {
 /// Messages that wait for those in flight, or for the first election of a group.
 #[derive(Debug, Default)]
 struct Waiting {
-    chunks: VecDeque<MessageBuffer>,
+    chunks: VecDeque<Queued>,
     /// The number of messages already taken from the first chunk.
     taken: usize,
     /// When each message reached the stream.
@@ -77,13 +79,26 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn push(&mut self, message: &Incoming<'_>, arrived: Mono) {
-        self.arrived.push_back(arrived);
-        let mut chunk = self.chunks.pop_back_if(|last| last.len() < HOLD).unwrap_or_default();
-        chunk.push(message);
-        self.chunks.push_back(chunk);
-        self.messages += 1;
-        self.bytes += message.len();
+    /// Adds a message, unless a limit is reached.
+    fn push(&mut self, message: &Incoming<'_>, arrived: Mono, limits: QueueLimits) -> bool {
+        if self.messages >= limits.messages || self.bytes >= limits.bytes {
+            return false;
+        }
+        // The limits of a queue hold for all chunks together.
+        let limits = QueueLimits { messages: usize::MAX, bytes: usize::MAX, ..limits };
+        // A chunk counts against the account until its last message is taken, so it stays small.
+        let has_room = |last: &mut Queued| last.len() < HOLD && last.bytes() < CHUNK_BYTES;
+        let mut chunk = self.chunks.pop_back_if(has_room).unwrap_or_default();
+        let is_added = chunk.add([*message], &limits) > 0;
+        if !chunk.is_empty() {
+            self.chunks.push_back(chunk);
+        }
+        if is_added {
+            self.arrived.push_back(arrived);
+            self.messages += 1;
+            self.bytes += message.len();
+        }
+        is_added
     }
 
     fn first(&self) -> Option<Incoming<'_>> {
@@ -385,16 +400,13 @@ impl Turn<'_> {
     /// false if the caller can process it now.
     pub(super) fn waits(&mut self, message: &Incoming<'_>) -> bool {
         let Some(pipeline) = &self.ingest.pipeline else { return false };
-        let Waiting { messages, bytes, .. } = pipeline.waiting;
-        if messages == 0 && self.is_ready_for(message) {
+        if pipeline.waiting.messages == 0 && self.is_ready_for(message) {
             return false;
         }
-        let max = self.stream.waiting_max();
-        match &mut self.ingest.pipeline {
-            Some(pipeline) if messages < max.0 && bytes < max.1 => {
-                pipeline.waiting.push(message, self.arrived)
-            }
-            _ => self.refuse(message.reply, &errors::STREAM_TOO_MANY_REQUESTS),
+        let (arrived, limits) = (self.arrived, self.stream.queue_limits(self.account));
+        let pipeline = self.ingest.pipeline.as_mut();
+        if !pipeline.is_some_and(|it| it.waiting.push(message, arrived, limits)) {
+            self.refuse(message.reply, &errors::STREAM_TOO_MANY_REQUESTS);
         }
         true
     }
