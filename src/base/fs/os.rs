@@ -1,7 +1,7 @@
 //! The machine's file system.
 
 use super::{File, Fs, Metadata, OpenMode, Sharing};
-use crate::base::host;
+use crate::base::{host, long_step};
 use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
@@ -99,12 +99,17 @@ impl File for OsFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        host::sync(&self.file, std::fs::File::sync_data)
+        sync(&self.file, std::fs::File::sync_data)
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        host::sync(&self.file, std::fs::File::sync_all)
+        sync(&self.file, std::fs::File::sync_all)
     }
+}
+
+/// Syncs a file or directory. A disk may take seconds for that, so it is a long step.
+fn sync(file: &std::fs::File, how: fn(&std::fs::File) -> io::Result<()>) -> io::Result<()> {
+    long_step::run(|| host::sync(file, how))
 }
 
 /// A file or directory to sync.
@@ -201,7 +206,7 @@ impl Fs for OsFs {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        match host::sync(&std::fs::File::open(path)?, std::fs::File::sync_all) {
+        match sync(&std::fs::File::open(path)?, std::fs::File::sync_all) {
             // Some network and shared-folder file systems cannot sync directories at all.
             Err(e)
                 if matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) =>

@@ -62,7 +62,7 @@ impl MessageBuffer {
     }
 
     /// The messages in order.
-    pub fn iter(&self) -> impl Iterator<Item = Incoming<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = Incoming<'_>> + Clone {
         (0..self.len()).filter_map(|index| self.get(index))
     }
 }

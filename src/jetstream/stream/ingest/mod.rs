@@ -88,7 +88,7 @@ const HOLD: usize = 256;
 /// How many subjects the store looks up in one batch.
 const TOGETHER: usize = 64;
 /// After this time, a turn leaves its other messages for later.
-const SLOW_TURN: Duration = Duration::from_millis(5);
+pub(super) const SLOW_TURN: Duration = Duration::from_millis(5);
 /// The clock is read at one in this many messages, and at each that may be slow.
 const TIMED_EVERY: usize = 32;
 /// The default limits on a stream's buffered messages and bytes.

@@ -28,7 +28,8 @@ pub struct Sourced<'a> {
 }
 
 impl Stream {
-    /// Stores sourced messages in order, skipping duplicates.
+    /// Stores sourced messages in order, skipping duplicates, until the turn is spent. Returns how
+    /// many it has taken, at least one.
     ///
     /// # Errors
     /// The index of the first message that cannot be stored, and the reason. Later ones are not
@@ -37,13 +38,11 @@ impl Stream {
         self: &Arc<Self>,
         messages: &[Sourced<'_>],
         posts: &mut Posts,
-    ) -> Result<(), (usize, ApiError)> {
+    ) -> Result<usize, (usize, ApiError)> {
         let mut outcome = Err((0, errors::CLUSTER_NOT_LEADER));
         self.turn(posts, |turn| {
             if turn.sends_acks() {
-                let mut numbered = messages.iter().enumerate();
-                outcome = numbered
-                    .try_for_each(|(at, message)| turn.take_sourced(message).map_err(|e| (at, e)));
+                outcome = turn.take_all_sourced(messages);
             }
         });
         outcome
@@ -68,7 +67,24 @@ impl Turn<'_> {
         }
     }
 
-    fn take_sourced(&mut self, message: &Sourced<'_>) -> Result<(), ApiError> {
+    fn take_all_sourced(&mut self, messages: &[Sourced<'_>]) -> Result<usize, (usize, ApiError)> {
+        let early_end = self.stream.ctx.hub.env.buggify("sourced in parts").then_some(1);
+        for (at, message) in messages.iter().enumerate() {
+            if self.is_spent || early_end == Some(at) {
+                return Ok(at);
+            }
+            let directives = Directives::read(&message.headers);
+            self.take_sourced(message, &directives).map_err(|e| (at, e))?;
+            self.count_step(directives.may_be_slow());
+        }
+        Ok(messages.len())
+    }
+
+    fn take_sourced(
+        &mut self,
+        message: &Sourced<'_>,
+        directives: &Directives<'_>,
+    ) -> Result<(), ApiError> {
         let Sourced { subject, headers, payload, place } = message;
         if let Some(error) = &self.failed {
             return Err(errors::stream_store_failed(error));
@@ -78,16 +94,15 @@ impl Turn<'_> {
         {
             return Ok(());
         }
-        let directives = Directives::read(headers);
         // Skip a duplicate of a message in flight. Mirrors never deduplicate.
-        if place.is_none() && self.is_in_flight(&directives) {
+        if place.is_none() && self.is_in_flight(directives) {
             return Ok(());
         }
         let incoming = &Incoming { subject, reply: b"", headers, payload };
         if self.is_flooded() || self.may_be_full_for(incoming) {
             return Err(errors::stream_store_failed("messages in flight fill the stream"));
         }
-        let checked = match self.check(incoming, &directives, Origin::Other) {
+        let checked = match self.check(incoming, directives, Origin::Other) {
             Ok(checked) => Checked { time_ns: place.map(|(_, time_ns)| time_ns), ..checked },
             Err(Refusal::Duplicate(_)) => return Ok(()),
             // It would never fit, and would hold up all later messages.

@@ -1,6 +1,7 @@
 //! Follows one origin: requests a push consumer there, and requests it again after silence or a
 //! gap.
 
+use super::backlog::Backlog;
 use super::link::{self, Link};
 use super::past;
 use super::progress::{Delivery, Next, Progress};
@@ -16,7 +17,9 @@ use crate::broker::{
 use crate::jetstream::context::Context;
 use crate::jetstream::deadlines::{Lane, Timed};
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::stream::ingest::{Incoming, MessageBuffer, Sourced};
+use crate::jetstream::stream::ingest::{
+    Incoming, MessageBuffer, QueueLimits, SLOW_TURN, Sourced, delivered,
+};
 use crate::jetstream::stream::{STREAM_IDENTITY, Stream};
 use crate::model::{AckPolicy, ConsumerConfig, StreamSource};
 use crate::store::sources::SourceState;
@@ -82,6 +85,8 @@ pub(super) struct State {
     /// Messages that arrived before the API response. Storing them needs the stream identity from
     /// that response.
     early: Option<(MessageBuffer, Held)>,
+    /// Set while a task handles the deliveries, because some have outlasted a turn.
+    backlog: Option<Box<Backlog>>,
     /// The features that the next request asks for.
     features: Features,
     asked: Option<Mono>,
@@ -97,6 +102,25 @@ pub(super) struct State {
     is_unasked: bool,
     armed: Option<Mono>,
     rng: Rng,
+}
+
+impl State {
+    /// Drops the messages that are not stored yet.
+    fn drop_unstored(&mut self) {
+        self.early = None;
+        if let Some(backlog) = &mut self.backlog {
+            **backlog = Backlog::default();
+        }
+    }
+}
+
+/// A message to store.
+struct Gathered<'a> {
+    message: Sourced<'a>,
+    /// The progress to return to if it is not stored.
+    before: Progress,
+    /// Its number among the messages that [`Origin::follow`] got.
+    at: usize,
 }
 
 /// The state of the connection to the origin.
@@ -137,6 +161,7 @@ impl Origin {
             is_mixed: false,
             identity: String::new(),
             early: None,
+            backlog: None,
             features: Features::first(stream.config().mirror.is_some()),
             asked: None,
             fails: 0,
@@ -219,7 +244,8 @@ impl Origin {
     pub(super) fn stop(&self) {
         {
             let mut state = self.state.lock();
-            (state.phase, state.early) = (Phase::Stopped, None);
+            state.phase = Phase::Stopped;
+            state.drop_unstored();
         }
         self.listen(&[]);
     }
@@ -344,7 +370,7 @@ impl Origin {
         self.post(posts, ask.subject.as_bytes(), &reply, &headers, &ask.payload);
         (state.is_unasked, state.is_alive) = (false, false);
         state.progress.restart();
-        state.early = None;
+        state.drop_unstored();
         (state.phase, state.asked) = (Phase::Asked, Some(now));
         self.arm(state, now.after(self.timeout(state, now)));
     }
@@ -410,7 +436,8 @@ impl Origin {
             backoff += self.spread(state);
         }
         let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
-        (state.phase, state.early) = (Phase::Resting(at), None);
+        state.phase = Phase::Resting(at);
+        state.drop_unstored();
         state.features = Features::first(self.is_mirror);
         self.listen(&[]);
         self.arm(state, at);
@@ -496,7 +523,7 @@ impl Origin {
             }
         }
         if let Some((early, _held)) = state.early.take() {
-            self.follow(state, early.iter(), now, posts);
+            self.receive(state, early.iter(), now, posts);
         }
     }
 
@@ -640,22 +667,86 @@ impl Origin {
         }
     }
 
-    /// Handles the consumer's deliveries and control messages.
+    /// Handles the consumer's messages for one turn, and leaves the others to a task.
+    fn receive<'a>(
+        self: &Arc<Self>,
+        state: &mut State,
+        messages: impl Iterator<Item = Incoming<'a>> + Clone,
+        now: Mono,
+        posts: &mut Posts,
+    ) {
+        let mut handled = 0;
+        if state.backlog.is_none() {
+            let Some(left) = self.follow(state, messages.clone(), now, posts) else { return };
+            handled = left;
+            self.follow_in_task(posts);
+        }
+        let backlog = state.backlog.get_or_insert_default();
+        if state.phase == Phase::Following
+            && let Some(stream) = self.stream.upgrade()
+            && let Some(account) = stream.account.upgrade()
+        {
+            // Flow control limits the bytes that a consumer sends ahead, and not their number.
+            let limits = QueueLimits { messages: usize::MAX, ..stream.queue_limits(&account) };
+            backlog.add(messages.skip(handled), &limits);
+        }
+    }
+
+    /// Handles the backlog turn by turn, and ends it once it is empty.
+    fn follow_in_task(self: &Arc<Self>, posts: &mut Posts) {
+        let (origin, mut sent) = (self.clone(), Some(delivered(posts)));
+        self.ctx.tasks.spawn_abortable(async move {
+            while let Some(mut earlier) = sent.take() {
+                earlier.recv().await;
+                tokio::task::yield_now().await;
+                service::publish(&origin.ctx.hub, origin.endpoint(), |posts| {
+                    sent = origin.follow_backlog(posts).then(|| delivered(posts));
+                });
+            }
+        });
+    }
+
+    /// Handles a part of the backlog. Returns false if it was empty.
+    fn follow_backlog(self: &Arc<Self>, posts: &mut Posts) -> bool {
+        let mut state = self.state.lock();
+        let state = &mut *state;
+        let Some((first, part)) = state.backlog.as_mut().and_then(|backlog| backlog.take()) else {
+            state.backlog = None;
+            return false;
+        };
+        let messages = part.clone().filter_map(|at| first.get(at));
+        let left = self.follow(state, messages, self.ctx.hub.env.clock().now(), posts);
+        if let Some(backlog) = state.backlog.as_mut().filter(|_| state.phase == Phase::Following) {
+            backlog.put_back(first, left.map_or(part.end, |left| part.start + left));
+        }
+        true
+    }
+
+    /// Handles the consumer's deliveries and control messages. If the turn that began `now` is
+    /// spent first, returns how many are handled.
     fn follow<'a>(
         self: &Arc<Self>,
         state: &mut State,
         messages: impl Iterator<Item = Incoming<'a>>,
         now: Mono,
         posts: &mut Posts,
-    ) {
-        let (mut gathered, mut bytes) = (Vec::new(), 0);
-        for message in messages {
+    ) -> Option<usize> {
+        let (mut gathered, mut bytes, mut has_stored) = (Vec::new(), 0, false);
+        for (at, message) in messages.enumerate() {
             if state.phase != Phase::Following {
                 break;
             }
+            if std::mem::take(&mut has_stored)
+                && self.ctx.hub.env.clock().now().since(now) >= SLOW_TURN
+            {
+                return Some(at);
+            }
             state.heard = Some(now);
             if message.payload.is_empty() && message.headers.starts_with(b"NATS/1.0 100 ") {
-                self.store(state, &mut gathered, now, posts);
+                has_stored = !gathered.is_empty();
+                if let Some(left) = self.store(state, &mut gathered, now, posts) {
+                    return Some(left);
+                }
                 let mark = posts.mark();
                 self.control(state, &message, now, posts);
                 // The reply lets a work queue origin remove its messages, so hold it until they are
@@ -670,43 +761,57 @@ impl Origin {
                 Next::Store => {
                     let sourced = self.adopt(state, &message, &delivery);
                     bytes += sourced.subject.len() + sourced.headers.len();
-                    gathered.push((sourced, before));
+                    gathered.push(Gathered { message: sourced, before, at });
                     if bytes >= GATHERED_MAX {
-                        bytes = 0;
-                        self.store(state, &mut gathered, now, posts);
+                        (bytes, has_stored) = (0, true);
+                        if let Some(left) = self.store(state, &mut gathered, now, posts) {
+                            return Some(left);
+                        }
                     }
                 }
                 Next::Ignore => {}
                 Next::Again => {
-                    self.store(state, &mut gathered, now, posts);
+                    if let Some(left) = self.store(state, &mut gathered, now, posts) {
+                        return Some(left);
+                    }
                     self.again(state, now);
                 }
             }
         }
-        self.store(state, &mut gathered, now, posts);
+        self.store(state, &mut gathered, now, posts)
     }
 
-    /// Stores the gathered messages. Each comes with the progress to return to if storing it fails.
+    /// Stores the gathered messages. If the turn is spent first, returns the number of the first
+    /// that is left.
     fn store(
         self: &Arc<Self>,
         state: &mut State,
-        gathered: &mut Vec<(Sourced<'_>, Progress)>,
+        gathered: &mut Vec<Gathered<'_>>,
         now: Mono,
         posts: &mut Posts,
-    ) {
-        let (messages, before): (Vec<_>, Vec<_>) = gathered.drain(..).unzip();
-        let Some(stream) = self.stream.upgrade().filter(|_| !messages.is_empty()) else { return };
+    ) -> Option<usize> {
+        let (messages, places): (Vec<_>, Vec<_>) =
+            gathered.drain(..).map(|one| (one.message, (one.before, one.at))).unzip();
+        let stream = self.stream.upgrade().filter(|_| !messages.is_empty())?;
         if self.is_mirror && state.progress.lag < CAUGHT_UP_LAG {
             stream.note_caught_up();
         }
-        if let Err((at, error)) = stream.take_sourced(&messages, posts) {
-            state.progress = before[at];
-            let name = &stream.name;
-            self.ctx.hub.log.debug(format_args!(
-                "Error processing inbound source {:?} for '{name}': {error}",
-                self.source.name
-            ));
-            self.again(state, now);
+        match stream.take_sourced(&messages, posts) {
+            Ok(taken) => {
+                let (before, at) = *places.get(taken)?;
+                state.progress = before;
+                Some(at)
+            }
+            Err((failed, error)) => {
+                state.progress = places[failed].0;
+                let name = &stream.name;
+                self.ctx.hub.log.debug(format_args!(
+                    "Error processing inbound source {:?} for '{name}': {error}",
+                    self.source.name
+                ));
+                self.again(state, now);
+                None
+            }
         }
     }
 }
@@ -737,7 +842,7 @@ impl Service for Origin {
                 self.keep_early(state, messages);
             } else {
                 state.is_alive = true;
-                self.follow(state, messages, now, posts);
+                self.receive(state, messages, now, posts);
             }
         }
     }
