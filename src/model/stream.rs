@@ -172,11 +172,6 @@ impl StreamSource {
         format!("{name} {} {}", all(|transform| &transform.src), all(|transform| &transform.dest))
     }
 
-    /// Whether `stream`, from a pre-2.10 source header, names this source's stream.
-    pub fn reads(&self, stream: &[u8]) -> bool {
-        [&self.name, &self.stream_name()].iter().any(|name| name.as_bytes() == stream)
-    }
-
     /// The stream's name, extended for an external stream, whose name alone is not unique.
     pub fn stream_name(&self) -> String {
         match &self.external {

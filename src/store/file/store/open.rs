@@ -24,7 +24,7 @@ use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
 use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -380,6 +380,10 @@ impl FileStore {
         if high >= last_seq {
             return Ok(());
         }
+        // Old headers name only a stream: for each, the last message and the sequence in its header.
+        let mut by_stream = HashMap::new();
+        // The last message that names a source, since there are such headers.
+        let mut by_name = HashMap::new();
         for (at, block) in self.blocks.iter_mut().enumerate() {
             // An empty block loses its sequence range on restart, so it is always read.
             if block.messages > 0 && block.last.0 <= high {
@@ -396,15 +400,23 @@ impl FileStore {
                     continue;
                 }
                 if let Some((name, state)) = message::source(record.headers) {
+                    if !by_stream.is_empty() {
+                        by_name.insert(name.clone(), record.seq);
+                    }
                     self.sources.0.insert(name, state);
                 } else if let Some((stream, seq)) = message::source_stream(record.headers) {
-                    // The header names only the stream, so it may be any source that reads that
-                    // stream.
-                    for source in self.config.sources.iter().filter(|source| source.reads(stream)) {
-                        let state = SourceState { seq, ident: Vec::new() };
-                        self.sources.0.insert(source.index_name().into_bytes(), state);
-                    }
+                    by_stream.insert(stream.to_vec(), (record.seq, seq));
                 }
+            }
+        }
+        // An old header may be of any source that reads its stream.
+        for source in &self.config.sources {
+            let streams = [source.name.as_str(), &source.stream_name()]
+                .map(|it| by_stream.get(it.as_bytes()));
+            let Some(&(last, seq)) = streams.into_iter().flatten().max() else { continue };
+            let name = source.index_name().into_bytes();
+            if by_name.get(&name).is_none_or(|named| *named < last) {
+                self.sources.0.insert(name, SourceState { seq, ident: Vec::new() });
             }
         }
         Ok(())
