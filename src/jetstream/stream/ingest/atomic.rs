@@ -225,13 +225,14 @@ impl Turn<'_> {
             }
             all.push(checked);
         }
+        if let Some(last) = all.last_mut().filter(|_| commit == Commit::Before) {
+            headers::append(last.headers.to_mut(), b"Nats-Batch-Commit", b"1");
+        }
+        all.iter().try_for_each(|checked| self.check_proposable(checked))?;
         if !self.charge(messages.iter(), reply) {
             return Err(errors::STREAM_TOO_MANY_REQUESTS);
         }
-        let Some(last) = all.last_mut() else { return Ok(()) };
-        if commit == Commit::Before {
-            headers::append(last.headers.to_mut(), b"Nats-Batch-Commit", b"1");
-        }
+        let Some(last) = all.last() else { return Ok(()) };
         let id = headers::value(&last.headers, b"Nats-Batch-Id").unwrap_or_default();
         let id = String::from_utf8_lossy(id).into_owned();
         if self.is_replicated() {

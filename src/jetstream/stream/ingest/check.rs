@@ -168,6 +168,7 @@ impl Turn<'_> {
         }
         self.check_size(&checked)?;
         self.settle_ttl(directives, &mut checked)?;
+        self.check_proposable(&checked)?;
         self.check_seq_left(0)?;
         self.check_fits(&checked, 0)?;
         self.store.admit(&checked.new_message()).map_err(errors::stream_store_failed)?;
@@ -308,6 +309,14 @@ impl Turn<'_> {
             return Err(errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM);
         }
         match headers > usize::from(u16::MAX) {
+            true => Err(errors::STREAM_HEADER_EXCEEDS_MAXIMUM),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that an entry of the log can hold headers that have grown since [`Turn::check_size`].
+    pub(super) fn check_proposable(&self, checked: &Checked<'_>) -> Result<(), ApiError> {
+        match checked.headers.len() > usize::from(u16::MAX) && self.is_replicated() {
             true => Err(errors::STREAM_HEADER_EXCEEDS_MAXIMUM),
             false => Ok(()),
         }
