@@ -67,6 +67,8 @@ mod replicas;
 
 mod shared_routes;
 
+mod slow_commits;
+
 mod stores;
 
 mod system_answers;
