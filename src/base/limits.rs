@@ -241,6 +241,8 @@ pub const PROPOSED_TAGS_MAX: usize = 32;
 pub const UNAPPLIED_BYTES_MAX: usize = 16 << 20;
 /// With this cost, one account stays well below the number of entries at which a leader steps down.
 pub const PROPOSAL_COST: usize = 2048;
+/// Longest configuration that the entry for the removal of an inactive consumer repeats, bytes.
+pub const REMOVED_CONFIG_MAX: usize = 4096;
 /// Most arrangements of `*` among the subjects of one configuration: `a.*` and `b.*` share one,
 /// `*.b` has another. Matching a subject follows at most one path for each.
 pub const MAX_WILDCARD_LAYOUTS: usize = 128;

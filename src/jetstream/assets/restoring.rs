@@ -6,6 +6,7 @@
 //! meantime. The client gets its last response when the stream and its consumers have leaders.
 
 use super::{Assets, upload};
+use crate::base::limits::UNAPPLIED_BYTES_MAX;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::consumer::{Consumer, StreamExt};
 use crate::jetstream::events::Asker;
@@ -15,6 +16,7 @@ use crate::jetstream::plan::assignment::{
 };
 use crate::jetstream::plan::placement::group_name;
 use crate::jetstream::plan::table::Change;
+use crate::jetstream::plan::table_size;
 use crate::jetstream::stream::{JsAccount, Stream};
 use crate::model::{ConsumerConfig, StreamConfig};
 use std::sync::Arc;
@@ -101,7 +103,8 @@ impl Assets {
             // An outdated table may hide that a client has replaced the stream.
             if self.node.is_current() {
                 changes.retain(|change| self.restore_awaits(&account, change));
-                changes.iter().for_each(|change| self.node.forward(change));
+                let first = table_size::first_within(&changes, UNAPPLIED_BYTES_MAX);
+                first.into_iter().for_each(|change| self.node.forward(change));
             }
         }
     }

@@ -121,6 +121,8 @@ struct State {
     letter_inbox: Option<Arc<LetterInbox>>,
     /// The earliest deadline queued for this consumer.
     timer: Option<Mono>,
+    /// The removal of an inactive consumer is not attempted again before this time.
+    removal_at: Mono,
     /// When to save the state, if it has changed.
     save_at: Option<Mono>,
     /// A task is writing the state.
@@ -221,6 +223,7 @@ impl Consumer {
             listeners: None,
             letter_inbox: None,
             timer: None,
+            removal_at: Mono(0),
             save_at: None,
             saving: false,
             volatile: kept.is_none(),

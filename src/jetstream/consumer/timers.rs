@@ -8,7 +8,6 @@ use crate::broker::sublist::Watcher;
 use crate::broker::{Account, Endpoint, Posts, Work};
 use crate::jetstream::context::Context;
 use crate::jetstream::deadlines::{HORIZON, Lane, Timed};
-use crate::jetstream::plan::assignment::ConsumerAssignment;
 use crate::jetstream::plan::table::Change;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -20,6 +19,10 @@ const SAVE_AFTER: Duration = Duration::from_millis(100);
 /// The time from a subscription to the first delivery. A request for the consumer's information
 /// that was sent with the subscription is read within it, and answered first.
 const BOUND_AFTER: Duration = Duration::from_millis(1);
+
+/// The time between two attempts to remove an inactive consumer. A request to the meta leader may
+/// get lost.
+const REMOVE_AGAIN: Duration = Duration::from_secs(5);
 
 /// Runs the consumer through its timer when its deliver subject gets or loses its subscribers.
 #[derive(Debug)]
@@ -64,9 +67,7 @@ impl Timed for Consumer {
                 self.save_soon(&mut state);
             }
             if self.is_abandoned(&mut state, posts) {
-                let consumer = self.clone();
-                self.spawn_blocking(move || consumer.remove_abandoned());
-                return;
+                return self.remove_soon(&mut state, now);
             }
             goes_on
         };
@@ -130,6 +131,18 @@ impl Consumer {
         !state.busy && state.core.life(self.now(), &mut out) == Inactivity::Over
     }
 
+    /// Attempts the removal, unless the last attempt is recent: clients can have the timer called
+    /// at will.
+    fn remove_soon(self: &Arc<Self>, state: &mut State, now: Mono) {
+        if now >= state.removal_at {
+            state.removal_at = now.after(REMOVE_AGAIN);
+            let me: Weak<Self> = Arc::downgrade(self);
+            self.ctx.deadlines.set(me, state.removal_at);
+            let consumer = self.clone();
+            self.spawn_blocking(move || consumer.remove_abandoned());
+        }
+    }
+
     /// Deletes the inactive consumer, unless a new one has its name by now. Blocks.
     fn remove_abandoned(self: Arc<Self>) {
         let Some(stream) = self.stream.upgrade() else { return };
@@ -143,24 +156,13 @@ impl Consumer {
         }
     }
 
-    /// Asks the cluster to delete the consumer, and retries until it has.
-    fn request_deletion(self: Arc<Self>) {
-        const AGAIN: Duration = Duration::from_secs(5);
-        let Some(assignment) = self.replica().map(|replica| replica.assignment()) else { return };
-        let gone = ConsumerAssignment {
-            subject: String::new(),
-            reply: String::new(),
-            ..ConsumerAssignment::clone(&assignment)
-        };
-        let change = Change::ConsumerGone(Arc::new(gone));
-        let tasks = self.ctx.tasks.clone();
-        tasks.spawn(async move {
-            while let Some(node) = self.replica().filter(|it| it.leads()).and_then(|it| it.node()) {
-                node.forward(&change);
-                drop(node);
-                self.ctx.hub.env.clock().sleep(AGAIN).await;
-            }
-        });
+    /// Asks the cluster to delete the consumer.
+    fn request_deletion(&self) {
+        if let Some(replica) = self.replica().filter(|replica| replica.leads())
+            && let Some(node) = replica.node()
+        {
+            node.forward(&Change::ConsumerGone(Arc::new(replica.assignment().for_removal())));
+        }
     }
 
     /// Schedules the saving of changed state, and sets the next deadline.

@@ -3,6 +3,7 @@
 
 use super::desired::Desired;
 use crate::base::json::{self, is_zero};
+use crate::base::limits::REMOVED_CONFIG_MAX;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::DeferredResponse;
 use crate::model::{
@@ -264,6 +265,18 @@ impl ConsumerAssignment {
     #[must_use]
     pub fn without_request(&self) -> Self {
         Self { subject: String::new(), reply: String::new(), state: None, ..self.clone() }
+    }
+
+    /// A small copy, for a removal that no budget holds back. A removal goes by names, so a large
+    /// configuration is cut down to those.
+    #[must_use]
+    pub fn for_removal(&self) -> Self {
+        let gone = self.without_request();
+        if self.written.get().len() <= REMOVED_CONFIG_MAX {
+            return gone;
+        }
+        let (name, durable_name) = (self.config.name.clone(), self.config.durable_name.clone());
+        gone.with_config(ConsumerConfig { name, durable_name, ..ConsumerConfig::default() })
     }
 
     /// The assignment for a validated configuration.

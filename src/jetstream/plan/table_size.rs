@@ -1,10 +1,12 @@
 //! Bounds the table of assignments. Every server holds all of it, and it must fit into one snapshot.
 
 use super::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
-use crate::base::limits::{MAX_ACCOUNT_ASSIGNMENT_BYTES, MAX_ASSIGNMENT_BYTES};
+use super::table::Change;
+use crate::base::limits::{MAX_ACCOUNT_ASSIGNMENT_BYTES, MAX_ASSIGNMENT_BYTES, PROPOSAL_COST};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::ConsumerState;
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 /// About what an assignment takes in a snapshot besides its configuration, bytes.
@@ -39,6 +41,27 @@ pub fn of_consumer(one: &ConsumerAssignment) -> i64 {
 pub fn of_assigned(one: &Assigned) -> i64 {
     let consumers = one.consumers.values().map(|consumer| of_consumer(consumer));
     of_stream(&one.stream) + consumers.sum::<i64>()
+}
+
+/// The first changes, up to the one with which they cost `budget` bytes in the log.
+pub fn first_within<C: Borrow<Change>>(
+    changes: impl IntoIterator<Item = C>,
+    budget: usize,
+) -> Vec<C> {
+    let (mut changes, mut first, mut bytes) = (changes.into_iter(), Vec::new(), 0);
+    while bytes < budget
+        && let Some(change) = changes.next()
+    {
+        let size = match change.borrow() {
+            Change::Stream(one) | Change::StreamUpdate(one) | Change::StreamGone(one) => {
+                of_stream(one)
+            }
+            Change::Consumer(one) | Change::ConsumerGone(one) => of_consumer(one),
+        };
+        bytes += PROPOSAL_COST.max(size as usize);
+        first.push(change);
+    }
+    first
 }
 
 /// The bytes of the assignments, by account and in all.
@@ -95,6 +118,14 @@ mod tests {
             ]
         };
         assert_eq!(sizes(&"x".repeat(1000)), sizes("").map(|size| size + 3000));
+    }
+
+    #[test]
+    fn a_budget_ends_with_the_change_that_spends_it() {
+        let one = ConsumerAssignment::read(br#"{"name":"c","consumer":{}}"#).unwrap();
+        let changes = vec![Change::Consumer(one.into()); 3];
+        let counts = [1, PROPOSAL_COST + 1, usize::MAX].map(|it| first_within(&changes, it).len());
+        assert_eq!(counts, [1, 2, 3]);
     }
 
     #[test]
