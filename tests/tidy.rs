@@ -159,6 +159,14 @@ fn plans_need_no_lock_clock_or_disk() {
     no_line_has(&["src/jetstream/plan"], &words, |_| true);
 }
 
+/// Clients choose how many consumers have work, so that runs on the threads of their account.
+#[test]
+fn consumers_do_not_reach_for_the_shared_pool() {
+    // `Consumer::spawn_blocking` falls back on it once the stream is gone.
+    let words = ["tasks.spawn_blocking", "blocking_task("];
+    no_line_has(&["src/jetstream/consumer"], &words, |name| !name.ends_with("/keep.rs"));
+}
+
 #[test]
 fn nothing_is_left_to_do() {
     // Spelled in two parts, so that this file passes its own test.

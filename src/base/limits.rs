@@ -215,6 +215,10 @@ pub const TRANSFERS_MAX: usize = 16;
 pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
 /// Most threads of the shared pool that do background work for one account at the same time.
 pub const ACCOUNT_THREADS_MAX: usize = 32;
+/// Most threads that answer other servers' questions about one account's streams and consumers.
+pub const QUESTION_THREADS_MAX: usize = 8;
+/// Most such questions that wait. One page of a list asks 256.
+pub const QUESTIONS_MAX: usize = 16 * 1024;
 /// Most streams for which one queue of an account's API requests is answered at the same time.
 pub const API_WORKERS_MAX: usize = 4;
 /// Most bytes of an account's API requests in one queue, or put off until later.

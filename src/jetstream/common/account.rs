@@ -1,5 +1,6 @@
 //! What the streams, consumers and requests of one account share.
 
+use super::questions::Questions;
 use super::request::Queue;
 use crate::base::limits::ACCOUNT_THREADS_MAX;
 use crate::base::share::ThreadShare;
@@ -36,6 +37,8 @@ pub struct AccountContext {
     pub requests: Queue,
     /// Its share of the blocking threads, for work that clients can cause in any amount.
     pub threads: ThreadShare,
+    /// Other servers' questions about its streams and consumers.
+    pub questions: Questions,
     /// The link that cannot keep up with its responses, their advisories or its snapshots.
     pub slow_link: SlowLink,
     endpoint: OnceLock<Arc<Endpoint>>,
@@ -65,6 +68,7 @@ impl AccountContext {
             held: HeldMemory::default(),
             requests: Queue::default(),
             threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
+            questions: Questions::new(ctx),
             slow_link: SlowLink::default(),
             endpoint: OnceLock::new(),
         }

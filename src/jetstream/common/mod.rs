@@ -10,6 +10,7 @@
 //! | [`held`] | memory that accounts hold outside their streams |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
 //! | [`metadata`] | what servers write into the metadata of streams and consumers |
+//! | [`questions`] | other servers' questions about streams and consumers |
 //! | [`request`] | API requests and their queues |
 //! | [`requester`] | the client behind a request |
 //! | [`reservations`] | bytes that streams have reserved |
@@ -27,6 +28,7 @@ pub mod held;
 pub mod latencies;
 pub mod lines;
 pub mod metadata;
+pub mod questions;
 pub mod request;
 pub mod requester;
 pub mod reservations;

@@ -26,6 +26,7 @@ use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Hears, Posts, Service, Subscription, service};
+use crate::jetstream::common::questions::Question;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response;
 use crate::jetstream::errors::{self, ApiError};
@@ -43,10 +44,6 @@ use owner::CommittedState;
 use recovered::Recovered;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
-
-/// Without a leader, followers respond to info requests after this delay.
-const DELAY: Duration = Duration::from_millis(500);
 
 /// The cluster state of a consumer on this server.
 #[derive(Debug)]
@@ -456,17 +453,16 @@ impl Replica {
         }
     }
 
-    async fn answer_info_request(&self, to: &[u8]) {
+    fn answer_info_request(&self, question: Question, to: Vec<u8>) {
         let (Some(consumer), Some(node)) = (self.consumer.upgrade(), self.node()) else {
             return;
         };
-        if !self.leads() {
-            if self.group().is_some_and(|group| !group.is_leaderless()) {
-                return;
-            }
-            consumer.ctx.hub.env.clock().sleep(DELAY).await;
+        let answer = move || node.send(&to, b"", &json::compact(&consumer.info()));
+        if self.leads() {
+            answer();
+        } else if self.group().is_none_or(|group| group.is_leaderless()) {
+            question.answer_as_follower(answer);
         }
-        node.send(to, b"", &json::compact(&consumer.info()));
     }
 }
 
@@ -476,13 +472,11 @@ impl Service for Replica {
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, _: &mut Posts) {
-        let Some(consumer) = self.consumer.upgrade() else { return };
+        let stream = self.consumer.upgrade().and_then(|consumer| consumer.stream.upgrade());
+        let Some(account) = stream.and_then(|stream| stream.account.upgrade()) else { return };
         for arrival in arrivals {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
-            consumer
-                .ctx
-                .tasks
-                .spawn_blocking_task(async move { replica.answer_info_request(&to).await });
+            account.questions.take(move |question| replica.answer_info_request(question, to));
         }
     }
 }

@@ -361,8 +361,11 @@ impl Replica {
         let replica = self.clone();
         ctx.tasks.clone().spawn_abortable(async move {
             ctx.hub.env.clock().sleep(AGAIN).await;
-            flag(&replica).store(false, Ordering::Release);
-            ctx.tasks.spawn_blocking(move || work(&replica));
+            let Some(stream) = replica.stream.upgrade() else { return };
+            stream.spawn_blocking(move || {
+                flag(&replica).store(false, Ordering::Release);
+                work(&replica);
+            });
         });
     }
 

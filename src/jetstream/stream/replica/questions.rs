@@ -4,14 +4,11 @@ use super::Replica;
 use crate::base::json;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Posts, Service, Subscription};
+use crate::jetstream::common::questions::Question;
 use std::sync::Arc;
-use std::time::Duration;
 
 const INFO: &[u8] = b"info";
 const SYNC: &[u8] = b"sync";
-
-/// Without a leader, followers answer after this delay.
-const DELAY: Duration = Duration::from_millis(500);
 
 impl Replica {
     /// Subscribes to info and catch-up requests.
@@ -32,22 +29,21 @@ impl Replica {
         }
     }
 
-    async fn answer_info_request(&self, to: &[u8], request: &[u8]) {
+    fn answer_info_request(&self, question: Question, to: Vec<u8>, request: &[u8]) {
         let (Some(stream), Some(node)) = (self.stream.upgrade(), self.node.upgrade()) else {
             return;
         };
         // An upstream leader asks every replica for its state before it hands a moving stream over.
         if json::parse(request).is_ok_and(|request| request["state"] == true) {
             let answer = serde_json::json!({"peer": node.id.to_string(), "state": stream.state()});
-            return node.send(to, b"", &json::compact(&answer));
+            return node.send(&to, b"", &json::compact(&answer));
         }
-        if !self.leads() {
-            if self.group().is_some_and(|group| !group.is_leaderless()) {
-                return;
-            }
-            stream.ctx.hub.env.clock().sleep(DELAY).await;
+        let answer = move || node.send(&to, b"", &json::compact(&stream.listed_info()));
+        if self.leads() {
+            answer();
+        } else if self.group().is_none_or(|group| group.is_leaderless()) {
+            question.answer_as_follower(answer);
         }
-        node.send(to, b"", &json::compact(&stream.listed_info()));
     }
 }
 
@@ -62,9 +58,13 @@ impl Service for Replica {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
             let request = arrival.payload.to_vec();
             match arrival.sub.sid() {
-                INFO => stream.ctx.tasks.spawn_blocking_task(async move {
-                    replica.answer_info_request(&to, &request).await
-                }),
+                INFO => {
+                    let Some(account) = stream.account.upgrade() else { return };
+                    account
+                        .questions
+                        .take(move |question| replica.answer_info_request(question, to, &request));
+                }
+                // A catch-up may last for hours, so it must not take a place in a share of threads.
                 SYNC if self.leads() => {
                     stream
                         .ctx
