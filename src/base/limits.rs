@@ -245,6 +245,13 @@ pub const PROPOSED_TAGS_MAX: usize = 32;
 pub const UNAPPLIED_BYTES_MAX: usize = 16 << 20;
 /// With this cost, one account stays well below the number of entries at which a leader steps down.
 pub const PROPOSAL_COST: usize = 2048;
+/// Bytes of consumers that the meta leader reassigns at one report of their stream's leader, counted
+/// in the same way.
+pub const REMAPPED_BYTES_MAX: usize = 2 << 20;
+/// Most threads on which the meta leader handles reports about streams and consumers.
+pub const REPORT_THREADS_MAX: usize = 4;
+/// Most delays in a consumer's `backoff`.
+pub const MAX_BACKOFF_DELAYS: usize = 4096;
 /// Longest configuration that the entry for the removal of an inactive consumer repeats, bytes.
 pub const REMOVED_CONFIG_MAX: usize = 4096;
 /// Most arrangements of `*` among the subjects of one configuration: `a.*` and `b.*` share one,

@@ -35,6 +35,8 @@ pub enum Rank {
     Consumer,
     /// The messages of a stream.
     Stream,
+    /// Held while the meta leader makes a decision and proposes its changes.
+    Deciding,
     /// The cluster's table of stream and consumer assignments.
     Cluster,
     /// A Raft node and its log.

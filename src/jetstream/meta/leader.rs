@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use crate::base::json;
-use crate::broker::service;
+use crate::broker::{Posts, service};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::desired::Report;
 use crate::jetstream::plan::migration::Asset;
@@ -20,11 +20,14 @@ impl Cluster {
     /// On the leader, waits while too many of an account's changes are not applied. A request of a
     /// few bytes proposes a whole configuration.
     pub async fn await_proposals(&self, account: &str) {
-        let is_full =
-            || self.node.meta.lock().proposed.as_ref().is_some_and(|it| it.own.is_full(account));
-        while is_full() && !self.ctx.tasks.is_cancelled() {
+        while self.is_full(account) && !self.ctx.tasks.is_cancelled() {
             self.ctx.hub.env.clock().sleep(POLL).await;
         }
+    }
+
+    /// Whether an account's next change has to wait.
+    fn is_full(&self, account: &str) -> bool {
+        self.node.meta.lock().proposed.as_ref().is_some_and(|it| it.own.is_full(account))
     }
 
     /// On the leader, reads the table including uncommitted proposals.
@@ -48,34 +51,51 @@ impl Cluster {
     ) -> Result<(), ApiError> {
         let mut outcome = Err(errors::CLUSTER_NOT_LEADER);
         service::publish(&self.ctx.hub, self.node.endpoint(), |posts| {
-            let mut meta = self.node.meta.lock();
-            let (Some(proposed), Some(group)) = (&mut meta.proposed, self.node.meta_group()) else {
-                return;
-            };
-            outcome = decide(&proposed.table).and_then(|changes| {
-                let (changes, unanswered) =
-                    self.planner().for_legacy_servers(&proposed.table, changes);
-                for update in unanswered {
-                    let assets = self.assets.clone();
-                    self.ctx
-                        .tasks
-                        .spawn_abortable(async move { assets.respond_for_leader(&update).await });
-                }
-                for change in changes {
-                    proposed.table.check_size(&change)?;
-                    let entry = change.encode();
-                    // An entry that nobody can read would stop all servers.
-                    Change::decode(&entry).map_err(|_| errors::BAD_REQUEST)?;
-                    let batch = Batch::of(EntryKind::Normal, &entry);
-                    let index = group.propose(proposed.term, batch, posts);
-                    let index = index.map_err(|_| errors::CLUSTER_NOT_LEADER)?;
-                    proposed.own.insert(index, change.place().0, entry.len());
-                    proposed.table.apply(&change);
-                }
-                Ok(())
+            let _deciding = self.deciding.lock();
+            outcome = self.changes_of(decide).and_then(|(term, changes)| {
+                changes.iter().try_for_each(|change| self.propose_change(term, change, posts))
             });
         });
         outcome
+    }
+
+    /// Runs a decision. Returns the term that it holds in, and its changes.
+    fn changes_of(
+        &self,
+        decide: impl FnOnce(&Table) -> Result<Vec<Change>, ApiError>,
+    ) -> Result<(u64, Vec<Change>), ApiError> {
+        let meta = self.node.meta.lock();
+        let proposed = meta.proposed.as_ref().ok_or(errors::CLUSTER_NOT_LEADER)?;
+        let changes = decide(&proposed.table)?;
+        let (changes, unanswered) = self.planner().for_legacy_servers(&proposed.table, changes);
+        for update in unanswered {
+            let assets = self.assets.clone();
+            self.ctx.tasks.spawn_abortable(async move { assets.respond_for_leader(&update).await });
+        }
+        Ok((proposed.term, changes))
+    }
+
+    /// Proposes one change. Routes and `/healthz` need the table's lock, so the entry is built
+    /// without it.
+    fn propose_change(
+        &self,
+        term: u64,
+        change: &Change,
+        posts: &mut Posts,
+    ) -> Result<(), ApiError> {
+        let entry = change.encode();
+        // An entry that nobody can read would stop all servers.
+        let readable = Change::decode(&entry).map(drop).map_err(|_| errors::BAD_REQUEST);
+        let batch = Batch::of(EntryKind::Normal, &entry);
+        let mut meta = self.node.meta.lock();
+        let proposed = meta.proposed.as_mut().filter(|proposed| proposed.term == term);
+        let (proposed, group) =
+            proposed.zip(self.node.meta_group()).ok_or(errors::CLUSTER_NOT_LEADER)?;
+        proposed.table.check_size(change).and(readable)?;
+        let index = group.propose(term, batch, posts).map_err(|_| errors::CLUSTER_NOT_LEADER)?;
+        proposed.own.insert(index, change.place().0, entry.len());
+        proposed.table.apply(change);
+        Ok(())
     }
 
     /// As [`Cluster::decide`], with a slow `check` of what `read` takes from the table. All accounts
@@ -113,7 +133,10 @@ impl Cluster {
     pub(super) fn reconcile(&self, message: &[u8]) {
         let Ok(asset) = json::from_slice::<Asset>(message) else { return };
         let Ok(report @ Report { term: 1.., .. }) = json::from_slice(message) else { return };
-        self.plan(|planner, table| planner.reconcile(table, &asset, &report));
+        // The group's leader repeats its report until it sees the effect.
+        if !self.is_full(&asset.account) {
+            self.plan(|planner, table| planner.reconcile(table, &asset, &report));
+        }
     }
 
     /// Moves all streams off a server.

@@ -18,6 +18,9 @@ mod results;
 
 pub use extension::HubLink;
 
+use crate::base::limits::REPORT_THREADS_MAX;
+use crate::base::lock::{Mutex, Rank};
+use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Posts, Service, service};
 use crate::jetstream::assets::accounts::EnabledAccounts;
@@ -71,6 +74,10 @@ pub struct Cluster {
     expected: usize,
     hub: HubLink,
     unique_tag: String,
+    /// Keeps the leader's decisions apart, so that each sees the changes of the one before.
+    deciding: Mutex<()>,
+    /// Threads for what other servers report about streams and consumers, which may be thousands.
+    reports: ThreadShare,
     endpoint: Arc<Endpoint>,
 }
 
@@ -86,6 +93,8 @@ impl Cluster {
             expected,
             hub,
             unique_tag,
+            deciding: Mutex::new(Rank::Deciding, ()),
+            reports: ThreadShare::new(&ctx.tasks, REPORT_THREADS_MAX),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
         })
     }
@@ -197,15 +206,15 @@ impl Service for Cluster {
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),
                 STREAM_RECONCILE | CONSUMER_RECONCILE if self.node.is_meta_leader() => {
                     let (cluster, report) = (self.clone(), arrival.payload.to_vec());
-                    self.ctx.tasks.spawn_blocking(move || cluster.reconcile(&report));
+                    self.reports.spawn(move || cluster.reconcile(&report));
                 }
                 CONSUMER_CREATE if self.node.is_meta_leader() => {
                     let (cluster, request) = (self.clone(), arrival.payload.to_vec());
-                    self.ctx.tasks.spawn_blocking(move || cluster.assign_consumer(&request));
+                    self.reports.spawn(move || cluster.assign_consumer(&request));
                 }
                 CONSUMER_DELETE if self.node.is_meta_leader() => {
                     let (cluster, request) = (self.clone(), arrival.payload.to_vec());
-                    self.ctx.tasks.spawn_blocking(move || cluster.unassign_consumer(&request));
+                    self.reports.spawn(move || cluster.unassign_consumer(&request));
                 }
                 _ => {}
             }

@@ -34,7 +34,7 @@ impl Cluster {
         }
         let Ok(outcome) = json::from_slice::<Outcome>(arrival.payload) else { return };
         let cluster = self.clone();
-        self.ctx.tasks.spawn_blocking(move || cluster.handle_failure_report(&outcome));
+        self.reports.spawn(move || cluster.handle_failure_report(&outcome));
     }
 
     fn handle_failure_report(&self, outcome: &Outcome) {

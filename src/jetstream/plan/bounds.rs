@@ -7,8 +7,8 @@
 use super::stream_config::{NAME_LEN_MAX, invalid};
 use crate::base::json;
 use crate::base::limits::{
-    MAX_CONFIG_BYTES, MAX_CONFIG_NAMES, MAX_CONFIG_SUBJECT, MAX_CONFIG_SUBJECTS, MAX_CONFIG_TOKENS,
-    MAX_ORIGIN_TRANSFORMS, MAX_WILDCARD_LAYOUTS,
+    MAX_BACKOFF_DELAYS, MAX_CONFIG_BYTES, MAX_CONFIG_NAMES, MAX_CONFIG_SUBJECT,
+    MAX_CONFIG_SUBJECTS, MAX_CONFIG_TOKENS, MAX_ORIGIN_TRANSFORMS, MAX_WILDCARD_LAYOUTS,
 };
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{
@@ -177,6 +177,7 @@ pub fn check_consumer(config: &ConsumerConfig) -> Result<(), ApiError> {
         deliver_subject,
         deliver_group,
         priority_groups,
+        backoff,
         description: _,
         deliver_policy: _,
         opt_start_seq: _,
@@ -184,7 +185,6 @@ pub fn check_consumer(config: &ConsumerConfig) -> Result<(), ApiError> {
         ack_policy: _,
         ack_wait: _,
         max_deliver: _,
-        backoff: _,
         replay_policy: _,
         rate_limit_bps: _,
         sample_freq: _,
@@ -216,6 +216,7 @@ pub fn check_consumer(config: &ConsumerConfig) -> Result<(), ApiError> {
         return Err(invalid("deliver group can not contain white space"));
     }
     check_count("priority groups", priority_groups.len(), MAX_CONFIG_NAMES)?;
+    check_count("backoff values", backoff.len(), MAX_BACKOFF_DELAYS)?;
     check_size(config)
 }
 

@@ -10,6 +10,8 @@ use super::offline::Offline;
 use super::placement::shuffle;
 use super::planner::Planner;
 use super::table::{Change, Table};
+use super::table_size;
+use crate::base::limits::REMAPPED_BYTES_MAX;
 use crate::model::{ConsumerConfig, StreamConfig};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -51,7 +53,11 @@ impl Planner {
     fn reconcile_stream(&self, known: &Assigned, report: &Report) -> Vec<Change> {
         let (stream, before) = (&*known.stream, &known.stream.group);
         let has_target = before.desired.is_some() && !before.is_scaling_down();
-        let mut changes = if has_target { self.remap_consumers(known, stream) } else { Vec::new() };
+        // The stream's leader reports until all consumers have followed.
+        let mut changes = match has_target {
+            true => table_size::first_within(self.remappings(known, stream), REMAPPED_BYTES_MAX),
+            false => Vec::new(),
+        };
         let may_finish =
             changes.is_empty() && known.consumers.values().all(|one| one.group.desired.is_none());
         if let Some(mut group) =
@@ -87,7 +93,15 @@ impl Planner {
 
     /// The changes that bring the consumers of `known` onto the peers that `stream` is heading for.
     pub fn remap_consumers(&self, known: &Assigned, stream: &StreamAssignment) -> Vec<Change> {
-        let remap = |consumer: &Arc<ConsumerAssignment>| {
+        self.remappings(known, stream).collect()
+    }
+
+    fn remappings(
+        &self,
+        known: &Assigned,
+        stream: &StreamAssignment,
+    ) -> impl Iterator<Item = Change> {
+        let remap = move |consumer: &Arc<ConsumerAssignment>| {
             let group = self.consumer_group(consumer, stream, &[])?;
             let is_lost = among(&consumer.group.peers, &stream.group.peers).is_empty();
             if is_lost && consumer.config.durable_name.is_empty() {
@@ -107,7 +121,7 @@ impl Planner {
             }
             Some(Change::Consumer(Arc::new(new)))
         };
-        known.consumers.values().filter_map(remap).collect()
+        known.consumers.values().filter_map(remap)
     }
 
     /// A consumer's group, heading for enough peers of its stream other than the `avoided`. `None`
