@@ -107,7 +107,8 @@ impl Consumer {
                 }
             }
             if has_letters {
-                match stream.is_damaged() {
+                // Nothing closes a route or gateway for its backlog, and no publisher waits for this.
+                match stream.is_damaged() || self.account.backlogged_link().is_some() {
                     true => state.core.postpone_letters(now),
                     false => state.core.send_letters(&mut source, now, &mut out),
                 }

@@ -78,7 +78,7 @@ pub struct Letters {
     answerable: Vec<Box<[u8]>>,
     /// The reasons or the state have changed since the letters were compared with them.
     is_stale: bool,
-    /// The stream cannot be read before this time.
+    /// The letters are postponed until this time.
     not_before: i64,
     counts: LetterCounts,
 }
@@ -268,7 +268,7 @@ impl Core {
         }
     }
 
-    /// Lets the letters wait, because the stream cannot be read now.
+    /// Lets the letters wait, because they cannot be read or sent now.
     pub fn postpone_letters(&mut self, now: i64) {
         self.letters.iter_mut().for_each(|letters| letters.not_before = now + PAUSES.0);
     }
