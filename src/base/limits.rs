@@ -230,6 +230,11 @@ pub const MAX_CONFIG_SUBJECT: usize = 4096;
 pub const MAX_CONFIG_SUBJECTS: usize = 32 * 1024;
 /// Most tokens in all of these together.
 pub const MAX_CONFIG_TOKENS: usize = 128 * 1024;
+/// Tokens in a consumer's filters that do not count towards [`MAX_ACCOUNT_FILTER_TOKENS`].
+pub const FREE_FILTER_TOKENS: usize = 32;
+/// Most further tokens in the filters of all consumers of an account. Each takes about 150 bytes,
+/// unless filters begin alike.
+pub const MAX_ACCOUNT_FILTER_TOKENS: usize = 4 << 20;
 /// Longest configuration of a stream or consumer as JSON, bytes.
 pub const MAX_CONFIG_BYTES: usize = 8 << 20;
 /// Most bytes in the assignments of one account in a cluster: about 200,000 ordinary consumers.

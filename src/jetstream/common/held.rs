@@ -10,6 +10,8 @@ pub struct HeldMemory {
     pub atomic: Arc<Tally>,
     /// Open fast batches.
     pub fast: Arc<Tally>,
+    /// The filters of consumers, counted in tokens.
+    pub filters: Arc<Tally>,
     /// Direct gets that wait for their turn.
     pub gets: Arc<Tally>,
     /// Messages that direct gets have read and not yet sent.

@@ -48,7 +48,8 @@ use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, service};
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::plan::consumer_config;
+use crate::jetstream::held::Held;
+use crate::jetstream::plan::{bounds, consumer_config};
 use crate::jetstream::stream::{JsAccount, Stream, retention};
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
 use crate::store::file::consumer_store::FileConsumerStore;
@@ -115,6 +116,8 @@ struct State {
     waits: bool,
     /// Pull requests that the core has not seen yet.
     requests: Vec<self::core::Request>,
+    /// What its filters count against the account; `None` if they are few.
+    filter_tokens: Option<Box<Held>>,
     /// Watches for interest in the deliver subject.
     listeners: Option<Arc<InterestWatch>>,
     /// Receives the answers to dead letters.
@@ -220,6 +223,7 @@ impl Consumer {
             listed: false,
             waits: false,
             requests: Vec::new(),
+            filter_tokens: hold_filters(&account, &config),
             listeners: None,
             letter_inbox: None,
             timer: None,
@@ -296,6 +300,8 @@ impl Consumer {
             }
             state.core.set_threshold(threshold(&config, &mut self.ctx.hub.env.rng()));
             state.sampled = sampled(&config);
+            let account = stream.as_ref().and_then(|stream| stream.account.upgrade());
+            state.filter_tokens = account.and_then(|account| hold_filters(&account, &config));
             if old.deliver_subject != config.deliver_subject
                 || old.deliver_group != config.deliver_group
             {
@@ -481,7 +487,7 @@ impl Consumer {
     fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        (state.listeners, state.letter_inbox) = (None, None);
+        (state.listeners, state.letter_inbox, state.filter_tokens) = (None, None, None);
     }
 
     /// The monotonic clock, in nanoseconds.
@@ -530,6 +536,16 @@ fn fresh_core(
         }
     }
     Ok(core)
+}
+
+/// Counts a consumer's filters against its account.
+fn hold_filters(account: &JsAccount, config: &ConsumerConfig) -> Option<Box<Held>> {
+    let tokens = bounds::filter_tokens(config);
+    (tokens > 0).then(|| {
+        let mut held = account.held.filters.hold();
+        held.set(tokens);
+        Box::new(held)
+    })
 }
 
 /// The prefixes of the consumer's ack and flow control subjects.

@@ -4,6 +4,7 @@ use super::{Consumer, Hold};
 use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
+use crate::jetstream::plan::bounds::{check_filter_tokens, filter_tokens};
 use crate::jetstream::plan::consumer_config::{self, Plan, Setting};
 use crate::jetstream::stream::{Stream, StreamConsumer};
 use crate::model::{ConsumerAction, ConsumerConfig, ConsumerState, RetentionPolicy, Time};
@@ -98,8 +99,10 @@ impl StreamExt for Stream {
                 }
             };
         let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
+        let tokens = account.held.filters.bytes();
         match consumer_config::plan(config, action, &setting, &consumers, is_bound)? {
             Plan::New(mut config) => {
+                check_filter_tokens(tokens, tokens + filter_tokens(&config))?;
                 let is_nameless = consumer_config::name(&config).is_empty();
                 if is_nameless {
                     config.name = self.free_name();
@@ -116,6 +119,8 @@ impl StreamExt for Stream {
             }
             Plan::Change(name, config) => {
                 let consumer = self.consumer(&name)?;
+                let others = tokens.saturating_sub(filter_tokens(&consumer.config()));
+                check_filter_tokens(tokens, others + filter_tokens(&config))?;
                 let hold = consumer.update_held(config)?;
                 consumer.set_nameless(false);
                 consumer.restart_for_source()?;
@@ -128,10 +133,14 @@ impl StreamExt for Stream {
         let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
         let (stream, limits) = (self.config(), account.limits.load());
         let (options, consumers) = (self.ctx.options.load(), self.consumers());
+        let tokens = account.held.filters.bytes();
         let account = limits.tier(stream.num_replicas).ok_or(errors::NO_LIMITS)?;
         let setting =
             Setting { stream: &stream, server: &options.limits, account, pedantic: false };
         let configs: Vec<_> = consumers.iter().map(|consumer| consumer.config()).collect();
+        // These consumers are open, so the account's count includes them.
+        let own = configs.iter().map(|config| filter_tokens(config)).sum();
+        check_filter_tokens(tokens.saturating_sub(own), tokens)?;
         for (consumer, limited) in
             consumers.iter().zip(consumer_config::check_restored(&configs, &setting)?)
         {

@@ -7,8 +7,9 @@
 use super::stream_config::{NAME_LEN_MAX, invalid};
 use crate::base::json;
 use crate::base::limits::{
-    MAX_BACKOFF_DELAYS, MAX_CONFIG_BYTES, MAX_CONFIG_NAMES, MAX_CONFIG_SUBJECT,
-    MAX_CONFIG_SUBJECTS, MAX_CONFIG_TOKENS, MAX_ORIGIN_TRANSFORMS, MAX_WILDCARD_LAYOUTS,
+    FREE_FILTER_TOKENS, MAX_ACCOUNT_FILTER_TOKENS, MAX_BACKOFF_DELAYS, MAX_CONFIG_BYTES,
+    MAX_CONFIG_NAMES, MAX_CONFIG_SUBJECT, MAX_CONFIG_SUBJECTS, MAX_CONFIG_TOKENS,
+    MAX_ORIGIN_TRANSFORMS, MAX_WILDCARD_LAYOUTS,
 };
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{
@@ -227,6 +228,23 @@ pub fn check_consumer(config: &ConsumerConfig) -> Result<(), ApiError> {
 pub fn check_filters<'a>(filters: impl IntoIterator<Item = &'a String>) -> Result<(), ApiError> {
     let mut extent = Extent::default();
     filters.into_iter().try_for_each(|filter| extent.add("filter subject", filter))
+}
+
+/// The tokens of a consumer's filters that count against its account. The indexes of filters take
+/// many times their length.
+pub fn filter_tokens(config: &ConsumerConfig) -> usize {
+    let filters = config.filter_subjects.iter().chain([&config.filter_subject]);
+    let tokens: usize = filters.map(|filter| token_count(filter.as_bytes())).sum();
+    tokens.saturating_sub(FREE_FILTER_TOKENS)
+}
+
+/// Checks the [`filter_tokens`] of all consumers of an account, before and after a change.
+///
+/// # Errors
+/// If they become more, and too many.
+pub fn check_filter_tokens(before: usize, after: usize) -> Result<(), ApiError> {
+    let what = "tokens in the filters of the account's consumers";
+    check_count(what, if after > before { after } else { 0 }, MAX_ACCOUNT_FILTER_TOKENS)
 }
 
 /// Whether a filter is too long to be matched against many subjects. A literal one is only looked

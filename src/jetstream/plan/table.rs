@@ -170,7 +170,9 @@ impl Table {
     /// # Errors
     /// If the change makes it larger, and too large.
     pub fn check_size(&self, change: &Change) -> Result<(), ApiError> {
-        self.check_room(change.place().0, self.growth(change))
+        let account = change.place().0;
+        self.check_room(account, self.growth(change))?;
+        self.size.check_tokens(account, self.token_growth(change))
     }
 
     /// Checks that an account has room for that many more bytes.
@@ -205,10 +207,27 @@ impl Table {
         }
     }
 
+    /// By how many tokens `change` makes the filters of the account's consumers longer.
+    fn token_growth(&self, change: &Change) -> i64 {
+        use table_size::filter_tokens;
+        let (account, name) = change.place();
+        let Some(Assigned { consumers, .. }) = self.get(account, name) else { return 0 };
+        match change {
+            Change::Stream(_) | Change::StreamUpdate(_) => 0,
+            Change::StreamGone(_) => -filter_tokens(consumers.values()),
+            Change::Consumer(new) => filter_tokens([new]) - filter_tokens(consumers.get(&new.name)),
+            Change::ConsumerGone(gone) => {
+                let old = consumers.get(&gone.name);
+                -filter_tokens(old.filter(|old| old.group.name == gone.group.name))
+            }
+        }
+    }
+
     /// Applies a change. Updating a stream keeps its consumers.
     pub fn apply(&mut self, change: &Change) {
         let (account, name) = change.place();
         self.size.add(account, self.growth(change));
+        self.size.add_tokens(account, self.token_growth(change));
         match change {
             Change::Stream(stream) | Change::StreamUpdate(stream) => {
                 let streams = self.streams.entry(account.to_owned()).or_default();
@@ -311,6 +330,7 @@ impl Table {
             let consumers = consumers.unwrap_or_default().into_iter().map(named).collect();
             let (account, one) = (stream.account().to_owned(), Assigned { stream, consumers });
             table.size.add(&account, table_size::of_assigned(&one));
+            table.size.add_tokens(&account, table_size::filter_tokens(one.consumers.values()));
             table.streams.entry(account).or_default().insert(name.clone(), one);
         }
         Ok(table)
@@ -332,7 +352,8 @@ mod tests {
         let config = StreamConfig { name: "S".to_owned(), ..StreamConfig::default() };
         let stream = StreamAssignment::new(client(), Time::from_unix_ns(7), config, group("s"));
         let consumer = |of: &str| {
-            let config = ConsumerConfig { durable_name: "D".to_owned(), ..Default::default() };
+            let (durable_name, filter_subject) = ("D".to_owned(), ["a"; 100].join("."));
+            let config = ConsumerConfig { durable_name, filter_subject, ..Default::default() };
             let place = ("S", "D");
             ConsumerAssignment::new(client(), Time::from_unix_ns(8), place, config, group(of))
         };

@@ -1,6 +1,7 @@
 //! Bounds the table of assignments. Every server holds all of it, and it must fit into one snapshot.
 
 use super::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
+use super::bounds;
 use super::table::Change;
 use crate::base::limits::{MAX_ACCOUNT_ASSIGNMENT_BYTES, MAX_ASSIGNMENT_BYTES, PROPOSAL_COST};
 use crate::jetstream::common::requester::Requester;
@@ -8,6 +9,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::model::ConsumerState;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// About what an assignment takes in a snapshot besides its configuration, bytes.
 const OVERHEAD: i64 = 512;
@@ -64,22 +66,44 @@ pub fn first_within<C: Borrow<Change>>(
     first
 }
 
+/// The [`bounds::filter_tokens`] of these consumers.
+pub fn filter_tokens<'a>(consumers: impl IntoIterator<Item = &'a Arc<ConsumerAssignment>>) -> i64 {
+    consumers.into_iter().map(|one| bounds::filter_tokens(&one.config) as i64).sum()
+}
+
 /// The bytes of the assignments, by account and in all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSize {
     accounts: BTreeMap<String, i64>,
     total: i64,
+    /// The [`filter_tokens`] of each account that has any.
+    tokens: BTreeMap<String, i64>,
+}
+
+fn add_to(sums: &mut BTreeMap<String, i64>, account: &str, growth: i64) {
+    let sum = sums.entry(account.to_owned()).or_default();
+    *sum += growth;
+    if *sum == 0 {
+        sums.remove(account);
+    }
 }
 
 impl TableSize {
     /// Counts `growth` more bytes for an account.
     pub fn add(&mut self, account: &str, growth: i64) {
         self.total += growth;
-        let size = self.accounts.entry(account.to_owned()).or_default();
-        *size += growth;
-        if *size == 0 {
-            self.accounts.remove(account);
-        }
+        add_to(&mut self.accounts, account, growth);
+    }
+
+    /// Counts `growth` more tokens of filters for an account.
+    pub fn add_tokens(&mut self, account: &str, growth: i64) {
+        add_to(&mut self.tokens, account, growth);
+    }
+
+    /// Checks that an account has room for `growth` more tokens of filters.
+    pub fn check_tokens(&self, account: &str, growth: i64) -> Result<(), ApiError> {
+        let own = self.tokens.get(account).copied().unwrap_or(0);
+        bounds::check_filter_tokens(own as usize, (own + growth) as usize)
     }
 
     /// Checks that an account has room for `growth` more bytes.
