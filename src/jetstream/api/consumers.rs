@@ -145,9 +145,8 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
             return error;
         }
         // Log the disk's error, and keep its details from the client.
-        let (log, account_name) = (&call.account.ctx.hub.log, &call.account.account.name);
-        let text = error.description;
-        log.warn(format_args!(
+        let (account_name, text) = (&call.account.account.name, error.description);
+        call.account.warn(format_args!(
             "Consumer create failed for '{account_name} > {stream_name}': {text}"
         ));
         errors::consumer_create("error creating store for consumer")

@@ -146,10 +146,9 @@ impl Transfer {
                 "Completed snapshot of {} bytes for stream '{name}' in {took}",
                 state.bytes
             )),
-            e => ctx
-                .hub
-                .log
-                .warn(format_args!("Snapshot for stream '{name}' failed after {took}: {e}")),
+            e => {
+                account.warn(format_args!("Snapshot for stream '{name}' failed after {took}: {e}"))
+            }
         }
     }
 

@@ -198,7 +198,7 @@ impl Restore {
                 Ok(json::compact(&stream.info()))
             }
             Err(e) => {
-                ctx.hub.log.warn(format_args!(
+                account.warn(format_args!(
                     "Restore failed for {bytes} bytes for stream '{name}' in {took}: {e}"
                 ));
                 Err(refusal(e, storage))

@@ -98,6 +98,13 @@ impl AccountContext {
         true
     }
 
+    /// Logs a warning that the account's clients can cause at will, within their budget of lines.
+    pub fn warn(&self, text: std::fmt::Arguments<'_>) {
+        if self.account.may_log(&self.ctx.hub) {
+            self.ctx.hub.log.warn(text);
+        }
+    }
+
     /// Subscribes to the account's JetStream subjects.
     pub fn subscribe(&self) {
         for (subject, sid) in SUBJECTS {

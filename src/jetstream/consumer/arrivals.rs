@@ -12,6 +12,9 @@ use crate::jetstream::stream::{JsAccount, Stream};
 use crate::wire::{headers, subject};
 use std::sync::Arc;
 
+/// The log quotes this many bytes of a bad `-NAK`.
+const QUOTED_MAX: usize = 256;
+
 /// The stream's name, the consumer's name, and the rest of a subject.
 type Names<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
@@ -113,7 +116,7 @@ impl Consumer {
         }
         if is_reserved(reply) {
             let consumer = self.label();
-            self.ctx.hub.log.warn(format_args!(
+            self.warn(format_args!(
                 "Refused a pull request on consumer '{consumer}' for messages to {:?}",
                 String::from_utf8_lossy(reply)
             ));
@@ -240,8 +243,9 @@ impl Consumer {
             (false, self.pull(state, account, arrival.reply, request, posts))
         } else if let Some(argument) = payload.strip_prefix(b"-NAK") {
             let delay = nak_delay(argument).unwrap_or_else(|_| {
+                let argument = &argument[..argument.len().min(QUOTED_MAX)];
                 let (argument, consumer) = (String::from_utf8_lossy(argument), self.label());
-                self.ctx.hub.log.warn(format_args!(
+                self.warn(format_args!(
                     "JetStream consumer '{consumer}' bad NAK delay value: {:?}",
                     argument.trim()
                 ));

@@ -273,6 +273,6 @@ impl Consumer {
 
     pub(super) fn warn_unsaved(&self, error: &StoreError) {
         let consumer = self.label();
-        self.ctx.hub.log.warn(format_args!("Consumer '{consumer}' is not written: {error}"));
+        self.warn(format_args!("Consumer '{consumer}' is not written: {error}"));
     }
 }

@@ -151,10 +151,12 @@ impl Outlet for Out<'_> {
 
     fn event(&mut self, event: Event<'_>) {
         if let Event::Unreadable { error } = event {
-            let consumer = self.consumer.label();
-            self.consumer.ctx.hub.log.error(format_args!(
-                "Received an error looking up message for consumer '{consumer}': {error}"
-            ));
+            let (hub, consumer) = (&self.consumer.ctx.hub, self.consumer.label());
+            if self.account.may_log(hub) {
+                hub.log.error(format_args!(
+                    "Received an error looking up message for consumer '{consumer}': {error}"
+                ));
+            }
             return;
         }
         let subject = events::subject(&event, self.consumer);
@@ -183,6 +185,13 @@ impl Consumer {
         };
         let mut state = self.state.lock();
         act(&mut state, &mut Out::new(self, &account.account, posts));
+    }
+
+    /// Logs a warning that clients can cause at will, within their account's budget of lines.
+    pub(super) fn warn(&self, text: std::fmt::Arguments<'_>) {
+        if self.account.may_log(&self.ctx.hub) {
+            self.ctx.hub.log.warn(text);
+        }
     }
 
     /// The consumer's name in log lines.
