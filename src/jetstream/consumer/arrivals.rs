@@ -3,6 +3,7 @@
 use super::core::{Request as Pull, Token, is_reserved, nak_delay};
 use super::outlet::{Out, answer};
 use super::{Consumer, State, StreamExt};
+use crate::base::limits::MAX_WAITING_PULLS;
 use crate::broker::account::Account;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Posts, Subscription};
@@ -128,6 +129,11 @@ impl Consumer {
             true => Err("409 Consumer is push based".to_owned()),
             false => Pull::parse(reply, payload, config, self.now()),
         };
+        // Requests may come faster than turns take them.
+        let request = request.and_then(|request| match state.requests.len() < MAX_WAITING_PULLS {
+            true => Ok(request),
+            false => Err("409 Exceeded MaxWaiting".to_owned()),
+        });
         match request {
             Ok(request) => {
                 state.requests.push(request);

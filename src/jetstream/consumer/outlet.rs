@@ -19,6 +19,8 @@ pub(super) fn answer<'a>(account: &'a Arc<Account>, to: &'a [u8]) -> Post<'a> {
 const MESSAGES: usize = 500;
 /// The most bytes delivered in one turn.
 const BYTES: usize = 128 * 1024;
+/// A turn takes no more pull requests after it has checked this many waiting ones for subscribers.
+const CHECKS: usize = 4096;
 
 /// Collects the output of one turn.
 pub struct Out<'a> {
@@ -28,6 +30,8 @@ pub struct Out<'a> {
     /// Bytes that were in `posts` before this turn.
     before: usize,
     messages: usize,
+    /// Calls of [`Outlet::has_interest`].
+    checks: usize,
     /// The subject that was looked up last, and its interest.
     asked: Vec<u8>,
     interest: Interest,
@@ -66,6 +70,19 @@ impl Collect for Subscribers {
     }
 }
 
+/// Finds out whether a subject has subscribers, without looking at each of them.
+struct AnySubscriber(bool);
+
+impl Collect for AnySubscriber {
+    fn plain(&mut self, subs: &[Arc<Subscription>]) {
+        self.0 = self.0 || subs.iter().any(|sub| sub.endpoint().strong_count() > 0);
+    }
+
+    fn group(&mut self, subs: &[Arc<Subscription>]) {
+        self.0 |= !subs.is_empty();
+    }
+}
+
 impl<'a> Out<'a> {
     pub(super) fn new(
         consumer: &'a Consumer,
@@ -78,6 +95,7 @@ impl<'a> Out<'a> {
             before: posts.bytes(),
             posts,
             messages: 0,
+            checks: 0,
             asked: Vec::new(),
             interest: Interest::None,
             behind: None,
@@ -89,6 +107,26 @@ impl<'a> Out<'a> {
     /// Returns whether anything was sent, and a slow subscriber to wait for.
     pub(super) fn finish(self) -> (bool, Option<Arc<Endpoint>>) {
         (self.messages > 0, self.behind)
+    }
+
+    /// Whether further pull requests should wait for the next turn.
+    pub(super) fn has_checked_enough(&self) -> bool {
+        self.checks >= CHECKS
+    }
+
+    /// Passes the subscriptions for a subject to `found`, those of importing accounts included.
+    fn collect(&self, subject: &[u8], found: &mut impl Collect) {
+        self.account.sublist.collect(subject, found);
+        for (importer, subject) in self.account.importers_of(subject) {
+            importer.sublist.collect(&subject, found);
+        }
+    }
+
+    /// Whether a message to this subject would reach somebody.
+    fn is_wanted(&self, subject: &[u8], has_subscribers: bool) -> bool {
+        // A pull request through a gateway may arrive before the interest in its reply subject.
+        has_subscribers && !self.account.is_abandoned_reply(subject)
+            || self.account.has_return_path(subject, self.consumer.ctx.hub.env.clock().now())
     }
 
     /// Random numbers for unique tokens.
@@ -123,13 +161,8 @@ impl Outlet for Out<'_> {
             return self.interest;
         }
         let mut found = Subscribers { any: false, behind: None };
-        self.account.sublist.collect(subject, &mut found);
-        for (importer, subject) in self.account.importers_of(subject) {
-            importer.sublist.collect(&subject, &mut found);
-        }
-        // A pull request through a gateway may arrive before the interest in its reply subject.
-        let is_wanted = found.any && !self.account.is_abandoned_reply(subject)
-            || self.account.has_return_path(subject, self.consumer.ctx.hub.env.clock().now());
+        self.collect(subject, &mut found);
+        let is_wanted = self.is_wanted(subject, found.any);
         self.asked.clear();
         self.asked.extend_from_slice(subject);
         self.interest = match &found.behind {
@@ -139,6 +172,14 @@ impl Outlet for Out<'_> {
         };
         self.behind = found.behind.or(self.behind.take());
         self.interest
+    }
+
+    fn has_interest(&mut self, subject: &[u8]) -> bool {
+        self.checks += 1;
+        crate::base::long_step::count(1);
+        let mut found = AnySubscriber(false);
+        self.collect(subject, &mut found);
+        self.is_wanted(subject, found.0)
     }
 
     fn is_full(&self) -> bool {

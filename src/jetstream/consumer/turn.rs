@@ -100,12 +100,17 @@ impl Consumer {
                 removals: &messages.removals,
                 message: &mut message,
             };
-            for request in std::mem::take(&mut state.requests) {
+            let mut requests = std::mem::take(&mut state.requests).into_iter();
+            for request in requests.by_ref() {
                 match stream.is_damaged() {
                     true => state.core.pull(request, 0, now, &mut out),
                     false => state.core.pull_from(request, &mut source, now, &mut out),
                 }
+                if out.has_checked_enough() {
+                    break;
+                }
             }
+            state.requests.extend(requests);
             if has_letters {
                 // Nothing closes a route or gateway for its backlog, and no publisher waits for this.
                 match stream.is_damaged() || self.account.backlogged_link().is_some() {
@@ -141,9 +146,10 @@ impl Consumer {
             state.waits = true;
             self.continue_in_task(behind);
         }
-        if posted || rest == StopReason::Full {
+        let has_more = rest == StopReason::Full || !state.requests.is_empty();
+        if posted || has_more {
             state.busy = true;
-            state.again = rest == StopReason::Full;
+            state.again = has_more;
             posts.later(self.steps.delivered.clone());
         }
         if has_letters {

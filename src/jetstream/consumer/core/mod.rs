@@ -105,6 +105,10 @@ pub trait Outlet {
     fn letter(&mut self, message: &StoredMessage, letter: &Letter, token: &str);
     /// Whether this subject has subscribers.
     fn wants(&mut self, subject: &[u8]) -> Interest;
+    /// Whether this subject has subscribers, however far behind they are.
+    fn has_interest(&mut self, subject: &[u8]) -> bool {
+        self.wants(subject) != Interest::None
+    }
     /// Whether so much was sent that the rest should wait for the next turn.
     fn is_full(&self) -> bool;
     /// Publishes an advisory or a metric.

@@ -1,7 +1,7 @@
 //! Accepts or refuses new pull requests.
 
 use super::requests::Request;
-use super::{Core, Event, Interest, Outlet, Source, status};
+use super::{Core, Event, Outlet, Source, status};
 use crate::base::limits::MAX_WAITING_PULLS;
 use crate::model::PriorityPolicy;
 
@@ -86,7 +86,7 @@ impl Core {
     /// Forgets the requests whose clients are gone.
     pub fn forget_gone(&mut self, out: &mut dyn Outlet) {
         if !self.requests.is_empty() {
-            self.requests.retain(|request| out.wants(&request.reply) != Interest::None);
+            self.requests.retain(|request| out.has_interest(&request.reply));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Parses pull requests and keeps the waiting ones.
 
+use super::Outlet;
 use super::status::{self, PullStatus};
-use super::{Interest, Outlet};
 use crate::base::duration::GoDuration;
 use crate::base::lazy_box::Vacant;
 use crate::base::limits::MIN_PULL_HEARTBEAT;
@@ -335,7 +335,7 @@ impl Requests {
                 status::send("404 No Messages", &request.reply, out);
                 return false;
             }
-            if out.wants(&request.reply) == Interest::None {
+            if !out.has_interest(&request.reply) {
                 return false;
             }
             if request.heartbeat > 0 && now >= request.next_heartbeat {
