@@ -283,6 +283,8 @@ pub const MAX_KEY_FILTERS: usize = 64;
 pub const MIN_PULL_HEARTBEAT: Duration = Duration::from_millis(10);
 /// Longest description of an error of the API, bytes. It has room for several subjects.
 pub const ERROR_DESCRIPTION_MAX: usize = 4 * MAX_CONFIG_SUBJECT;
+/// Most bytes of configurations in one page of a list of streams or consumers.
+pub const LIST_BYTES_MAX: usize = 32 << 20;
 /// Most sequences that `deleted_details` lists.
 pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
 /// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that

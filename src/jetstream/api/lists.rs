@@ -2,7 +2,7 @@
 
 use super::Call;
 use crate::base::json;
-use crate::base::limits::MAX_DELETED_DETAILS;
+use crate::base::limits::{LIST_BYTES_MAX, MAX_DELETED_DETAILS};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::errors::{self, ApiError};
@@ -61,6 +61,21 @@ impl Page {
         all.drain(..offset);
         all.truncate(limit);
         (Self { total, offset, limit }, all)
+    }
+
+    /// Ends the page early if the configurations of its items are large. Clients go on after the
+    /// items that they got, or after `limit`.
+    pub(super) fn shorten<T>(&mut self, items: &mut Vec<T>, config_len: impl Fn(&T) -> usize) {
+        let mut bytes = 0;
+        let is_beyond = |item| {
+            bytes += config_len(item);
+            bytes > LIST_BYTES_MAX
+        };
+        let fitting = items.iter().position(is_beyond).unwrap_or(items.len()).max(1);
+        if fitting < items.len() {
+            self.limit = fitting;
+            items.truncate(fitting);
+        }
     }
 }
 
@@ -154,7 +169,9 @@ pub(super) fn streams_to_list(
     call: &Call<'_>,
     streams: Vec<Arc<StreamConfig>>,
 ) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
-    page_of_streams(call, streams, DESCRIPTIONS)
+    let (mut page, mut streams) = page_of_streams(call, streams, DESCRIPTIONS)?;
+    page.shorten(&mut streams, |config| json::compact(&**config).len());
+    Ok((page, streams))
 }
 
 /// The answer with the infos of a page of streams.
@@ -280,7 +297,8 @@ pub(super) fn consumer_list(call: &Call<'_>) -> Answer {
     call.optional_body::<ConsumersRequest>()?;
     let (running, offline) = consumers(call)?;
     if offline.is_empty() {
-        let (page, listed) = consumers_to_list(call, running)?;
+        let (mut page, mut listed) = consumers_to_list(call, running)?;
+        page.shorten(&mut listed, |consumer| json::compact(&*consumer.config()).len());
         let infos = listed.iter().map(|consumer| consumer.info()).collect();
         return list_consumers(page, infos, Missing::default());
     }

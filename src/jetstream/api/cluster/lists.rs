@@ -134,10 +134,11 @@ pub fn name_consumers(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
 /// `CONSUMER.LIST.<stream>`.
 pub fn consumers(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
     let (account, stream) = (&call.account.account.name, call.name(2));
-    let (page, names) = lists::consumers_to_list(call, consumers_of(cluster, call, &stream)?)?;
-    let assigned: Vec<_> = cluster.read_latest_table(|table| {
+    let (mut page, names) = lists::consumers_to_list(call, consumers_of(cluster, call, &stream)?)?;
+    let mut assigned: Vec<_> = cluster.read_latest_table(|table| {
         names.iter().filter_map(|name| table.consumer(account, &stream, name).cloned()).collect()
     });
+    page.shorten(&mut assigned, |one| one.written.get().len());
     let mut listing = Listing::default();
     for one in &assigned {
         listing.add(cluster, &one.name, &one.group, Offline::consumer_reason(one));
