@@ -518,3 +518,45 @@ fn upstream_loses_nothing_and_its_exhausted_messages_get_letters_later() {
     s.await_messages(0, 2);
     assert_eq!(header(&s.letter(2), "Dlq-Deliveries"), Some("2"));
 }
+
+#[test]
+fn letters_wait_for_a_route_with_a_backlog() {
+    const CONSUMERS: u64 = 80;
+    let servers = cluster(2, &format!("{}max_pending: 2MB\nwrite_deadline: 120s", config()));
+    let mut s = Scene::new(&servers[0], "memory", 1);
+    s.stream(&json!({}));
+    let at = leader_in(&s.api("STREAM.INFO", &Value::Null));
+    let (own, other) = (&servers[at], &servers[1 - at]);
+    s.client = own.client("a");
+    s.publish_with("large", "", &"x".repeat(500_000));
+    let mut deliveries = Vec::new();
+    for name in (0..CONSUMERS).map(|n| format!("C{n}")) {
+        s.consumer(&with(with(both(1), "durable_name", json!(name)), "headers_only", json!(true)));
+        deliveries.push(Delivery::of(s.ask(&name, &json!({"batch": 1}))));
+    }
+    let mut far = other.client("a");
+    let sid = far.subscribe("$DLQ.>");
+    eventually("the subscription has crossed", || {
+        s.client.publish("$DLQ.probe", "", "", "");
+        far.drain(sid).pop()
+    });
+    other.signal(Signal::STOP);
+    for delivery in &deliveries {
+        s.tell(delivery, "+TERM");
+        s.client.flush();
+    }
+    let routes = own.get("/routez")["routes"].take();
+    let pending = routes.as_array().unwrap().iter().map(|route| route["pending_size"].as_u64());
+    let backlog = pending.max().flatten().unwrap();
+    assert!(backlog < 8 << 20, "{backlog} bytes");
+    drop(far);
+    other.signal(Signal::CONT);
+    let (name, subject) = (s.target_name(), format!("$DLQ.{}.>", s.name));
+    let target = json!({"name": name, "subjects": [subject], "storage": "memory"}).to_string();
+    // The meta group may be electing a leader, and then gives no answer.
+    eventually("all letters are stored", || {
+        s.client.publish(&format!("$JS.API.STREAM.CREATE.{name}"), "_INBOX.unheard", "", &target);
+        let messages = servers.iter().filter_map(|server| server.get("/jsz")["messages"].as_u64());
+        (messages.sum::<u64>() == 1 + CONSUMERS).then_some(())
+    });
+}

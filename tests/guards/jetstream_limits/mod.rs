@@ -1,6 +1,7 @@
 //! What an account makes JetStream hold or do counts against limits.
 
 mod configs;
+mod consumer_costs;
 mod consumers;
 mod errors;
 mod groups;
