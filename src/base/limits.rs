@@ -325,6 +325,10 @@ pub const MAX_QUEUED_BYTES: usize = 1 << 30;
 pub const WAITING_REPORTS_MAX: usize = 16 << 20;
 /// Most bytes of messages that the sources of an account hold before their origins have answered.
 pub const SOURCES_EARLY_MAX: usize = 64 << 20;
+/// Most bytes that a source has received and not stored: twice the largest window of flow control.
+pub const SOURCE_BACKLOG_MAX: usize = 64 << 20;
+/// The same for all sources of an account.
+pub const SOURCES_BACKLOG_MAX: usize = 512 << 20;
 /// Longest identity of an origin, and longest error text that a source keeps of it, bytes.
 pub const SOURCE_TEXT_MAX: usize = 256;
 

@@ -24,4 +24,6 @@ pub struct HeldMemory {
     pub early: Arc<Tally>,
     /// Messages that wait for their stream.
     pub queued: Arc<Tally>,
+    /// Messages that mirrors and sources have received, and have yet to store.
+    pub backlogs: Arc<Tally>,
 }

@@ -205,6 +205,8 @@ impl Owner for Replica {
         let stream = self.stream.upgrade()?;
         // After an interrupted repair, the store is behind the applied entries.
         let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
+        // A commit may begin or end while the state is encoded, so this is asked before and after.
+        let is_whole = is_whole && !stream.is_amid_commit();
         stream
             .encoded_state(self.node().as_deref())
             .filter(|_| is_whole && !stream.is_amid_commit())

@@ -6,7 +6,10 @@ use super::link::{self, Link};
 use super::past;
 use super::progress::{Delivery, Next, Progress};
 use super::request::{Answer, Features, Refusal, Requester, SILENCE, Start, reach, reply_tokens};
-use crate::base::limits::{SOURCE_SPACING, SOURCE_TEXT_MAX, SOURCES_AT_ONCE, SOURCES_EARLY_MAX};
+use crate::base::limits::{
+    SOURCE_BACKLOG_MAX, SOURCE_SPACING, SOURCE_TEXT_MAX, SOURCES_AT_ONCE, SOURCES_BACKLOG_MAX,
+    SOURCES_EARLY_MAX,
+};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tally::Held;
 use crate::base::{Mono, Rng, json};
@@ -687,7 +690,12 @@ impl Origin {
             && let Some(account) = stream.account.upgrade()
         {
             // Flow control limits the bytes that a consumer sends ahead, and not their number.
-            let limits = QueueLimits { messages: usize::MAX, ..stream.queue_limits(&account) };
+            let limits = QueueLimits {
+                messages: usize::MAX,
+                bytes: SOURCE_BACKLOG_MAX,
+                account: account.held.backlogs.clone(),
+                account_bytes: SOURCES_BACKLOG_MAX,
+            };
             backlog.add(messages.skip(handled), &limits);
         }
     }
