@@ -3,8 +3,7 @@
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | the origins of a stream |
-//! | `origin.rs` | follows one origin through a consumer |
-//! | `backlog.rs` | its deliveries that wait for a later turn |
+//! | `origin/` | follows one origin through a consumer: its state and timers, `setup`, `deliveries`, and the `backlog` of those that wait for a later turn |
 //! | `request.rs` | the request for that consumer |
 //! | `link.rs` | shorter timeouts after a connection has returned |
 //! | `progress.rs` | detects duplicates and gaps |
@@ -14,7 +13,6 @@
 //! An origin is reached only through its API, so it may be in another account, behind a leaf node
 //! or on an upstream server.
 
-mod backlog;
 mod info;
 mod link;
 mod origin;

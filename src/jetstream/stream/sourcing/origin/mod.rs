@@ -1,0 +1,463 @@
+//! Follows one origin: requests a push consumer there, and requests it again after silence or a
+//! gap.
+
+mod backlog;
+mod deliveries;
+mod setup;
+
+use super::link::{self, Link};
+use super::past;
+use super::progress::Progress;
+use super::request::{Features, SILENCE, Start, reach, reply_tokens};
+use crate::base::limits::{SOURCE_SPACING, SOURCES_AT_ONCE};
+use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Held;
+use crate::base::{Mono, Rng};
+use crate::broker::batch::Publisher;
+use crate::broker::{
+    Account, Arrival, Endpoint, Hears, Post, Posts, Service, Subscription, service,
+};
+use crate::jetstream::context::Context;
+use crate::jetstream::deadlines::{Lane, Timed};
+use crate::jetstream::errors::ApiError;
+use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::ingest::{Incoming, MessageBuffer};
+use crate::model::StreamSource;
+use crate::store::sources::SourceState;
+use crate::wire::transform::Transform;
+use backlog::Backlog;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+/// The sids of the API response and delivery subscriptions.
+const ANSWER: &[u8] = b"answer";
+const MESSAGE: &[u8] = b"message";
+/// The delay of the first request, which lets streams that start together open first.
+const FIRST: Duration = Duration::from_millis(50);
+/// The minimum time between two requests.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The delay that each failure adds, and its maximum.
+const BACKOFF: Duration = Duration::from_secs(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(2 * 60);
+/// The timeouts for creating a consumer, and for resetting an existing one.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const RESET_WITHIN: Duration = Duration::from_secs(5);
+
+/// An origin of a stream.
+#[derive(Debug)]
+pub struct Origin {
+    pub(super) ctx: Arc<Context>,
+    stream: Weak<Stream>,
+    stream_name: String,
+    account: Arc<Account>,
+    /// The name of the consumer that is requested.
+    pub(super) consumer: String,
+    /// The entry in the stream's configuration.
+    pub source: StreamSource,
+    pub(super) is_mirror: bool,
+    transforms: Vec<Transform>,
+    endpoint: OnceLock<Arc<Endpoint>>,
+    pub(super) state: Mutex<State>,
+}
+
+/// The mutable state, under the origin's lock.
+#[derive(Debug)]
+pub(super) struct State {
+    pub phase: Phase,
+    pub progress: Progress,
+    /// The start position while no message has been read.
+    begin: Start,
+    pub heard: Option<Mono>,
+    pub error: Option<ApiError>,
+    /// The mirror's origin was recreated, so the mirror has messages of both streams.
+    pub is_mixed: bool,
+    /// Distinguishes the origin from a later stream of the same name.
+    identity: String,
+    /// Messages that arrived before the API response. Storing them needs the stream identity from
+    /// that response.
+    early: Option<(MessageBuffer, Held)>,
+    /// Set while a task handles the deliveries, because some have outlasted a turn.
+    backlog: Option<Box<Backlog>>,
+    /// The features that the next request asks for.
+    features: Features,
+    asked: Option<Mono>,
+    fails: u32,
+    /// The consumer has sent something since the last request, other than `early` messages.
+    is_alive: bool,
+    link: Link,
+    /// The number of `Nats-Consumer-Stalled` heartbeats since the last message.
+    stalls: u32,
+    /// The origin keeps the consumer until it is deleted: its retention depends on consumers.
+    is_durable: bool,
+    /// An update has added the source and it has made no request, so there is no consumer to delete.
+    is_unasked: bool,
+    armed: Option<Mono>,
+    rng: Rng,
+}
+
+impl State {
+    /// Drops the messages that are not stored yet.
+    fn drop_unstored(&mut self) {
+        self.early = None;
+        if let Some(backlog) = &mut self.backlog {
+            **backlog = Backlog::default();
+        }
+    }
+}
+
+/// The state of the connection to the origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The next request is due at this time.
+    Resting(Mono),
+    /// A request waits for its answer.
+    Asked,
+    /// The consumer delivers.
+    Following,
+    /// The stream no longer follows the origin.
+    Stopped,
+    /// Stopped, and the deletion of the consumer is not answered yet.
+    Releasing,
+}
+
+impl Origin {
+    /// Creates a stopped origin; see [`Origin::start`].
+    pub(super) fn new(
+        stream: &Arc<Stream>,
+        account: &Arc<Account>,
+        source: StreamSource,
+        consumer: String,
+    ) -> Arc<Self> {
+        let transforms = source.subject_transforms.iter().filter(|each| !each.dest.is_empty());
+        // Validation has refused invalid transforms.
+        let transforms = transforms
+            .filter_map(|each| Transform::new(&each.src, &each.dest).ok().flatten())
+            .collect();
+        let ctx = stream.ctx.clone();
+        let state = State {
+            phase: Phase::Stopped,
+            progress: Progress::default(),
+            begin: Start::configured(&source),
+            heard: None,
+            error: None,
+            is_mixed: false,
+            identity: String::new(),
+            early: None,
+            backlog: None,
+            features: Features::first(stream.config().mirror.is_some()),
+            asked: None,
+            fails: 0,
+            is_alive: false,
+            link: Link::default(),
+            stalls: 0,
+            is_durable: false,
+            is_unasked: false,
+            armed: None,
+            rng: ctx.hub.rng(),
+        };
+        let origin = Arc::new(Self {
+            stream: Arc::downgrade(stream),
+            stream_name: stream.name.clone(),
+            account: account.clone(),
+            consumer,
+            is_mirror: stream.config().mirror.is_some(),
+            source,
+            transforms,
+            endpoint: OnceLock::new(),
+            state: Mutex::new(Rank::Consumer, state),
+            ctx,
+        });
+        let service: Weak<dyn Service> = Arc::<Self>::downgrade(&origin) as _;
+        origin.endpoint.get_or_init(|| service::endpoint(&stream.ctx.hub, service));
+        origin
+    }
+
+    fn endpoint(&self) -> &Arc<Endpoint> {
+        self.endpoint.get().expect("set when it was made")
+    }
+
+    /// Chooses where a source begins if nothing of it is stored.
+    pub(super) fn choose_start(&self, stream: &Stream, is_added: bool) {
+        let begin = (!self.is_mirror).then(|| past::begin(stream, &self.source, is_added));
+        let mut state = self.state.lock();
+        state.is_unasked = is_added;
+        if let Some(begin) = begin {
+            state.begin = begin;
+        }
+    }
+
+    /// Whether the origin waits for [`Origin::start`].
+    pub(super) fn is_stopped(&self) -> bool {
+        self.state.lock().phase == Phase::Stopped
+    }
+
+    /// Schedules a stopped origin's first request, for the messages after those that are `known`.
+    pub(super) fn start(self: &Arc<Self>, known: &SourceState) {
+        let now = self.ctx.hub.env.clock().now();
+        let mut state = self.state.lock();
+        if state.phase != Phase::Stopped {
+            return;
+        }
+        state.progress = Progress { stream_seq: known.seq, ..Progress::default() };
+        (state.features, state.fails) = (Features::first(self.is_mirror), 0);
+        // A mirror's store does not keep the identity.
+        if !self.is_mirror {
+            state.identity = String::from_utf8_lossy(&known.ident).into_owned();
+        }
+        if known.seq > 0 {
+            self.note_loss(&mut state, now);
+        }
+        let at = now.after(FIRST + self.spread(&mut state));
+        state.phase = Phase::Resting(at);
+        self.arm(&mut state, at);
+    }
+
+    /// A random delay for the origins of a stream that has very many. However many they are, they
+    /// then make about one request in [`SOURCE_SPACING`].
+    fn spread(&self, state: &mut State) -> Duration {
+        let sources = self.stream.upgrade().map_or(0, |stream| stream.config().sources.len());
+        match sources.saturating_sub(SOURCES_AT_ONCE) {
+            0 => Duration::ZERO,
+            more => SOURCE_SPACING * state.rng.below(more as u64) as u32,
+        }
+    }
+
+    /// Stops following the origin.
+    pub(super) fn stop(&self) {
+        {
+            let mut state = self.state.lock();
+            state.phase = Phase::Stopped;
+            state.drop_unstored();
+        }
+        self.listen(&[]);
+    }
+
+    /// The subject that deletes the consumer.
+    pub(super) fn delete_subject(&self) -> String {
+        reach(&self.source, &format!("DELETE.{}.{}", self.source.name, self.consumer))
+    }
+
+    /// Stops, and tries once to delete the consumer unless an operator made it. An interest stream
+    /// would otherwise keep all further messages for it.
+    pub(super) fn release(self: Arc<Self>) {
+        if self.source.consumer.is_some() || self.state.lock().is_unasked {
+            return self.stop();
+        }
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            let mut state = self.state.lock();
+            state.phase = Phase::Releasing;
+            let reply = self.reply_subject(&mut state.rng);
+            self.listen(&[(&reply, ANSWER)]);
+            self.post(posts, self.delete_subject().as_bytes(), &reply, b"", b"");
+        });
+        self.ctx.tasks.clone().spawn_abortable(async move {
+            self.ctx.hub.env.clock().sleep(SILENCE.to_std()).await;
+            self.released(&mut self.state.lock(), Some("timed out"));
+        });
+    }
+
+    /// Ends a release, and warns if a consumer may be left behind.
+    fn released(&self, state: &mut State, problem: Option<&str>) {
+        let was = std::mem::replace(&mut state.phase, Phase::Stopped);
+        self.listen(&[]);
+        if let Some(problem) = problem.filter(|_| was == Phase::Releasing && state.is_durable) {
+            self.ctx.hub.log.warn(format_args!(
+                "Cleanup of {} consumer '{} > {}' failed for stream '{} > {}': {problem}",
+                self.kind(),
+                self.source.name,
+                self.consumer,
+                self.account.name,
+                self.stream_name
+            ));
+        }
+    }
+
+    fn kind(&self) -> &'static str {
+        if self.is_mirror { "mirror" } else { "source" }
+    }
+
+    fn reply_subject(&self, rng: &mut Rng) -> String {
+        let unique = rng.letters(16);
+        if !self.ctx.features.api_reply_v2 {
+            return format!("$JSC.R.{unique}");
+        }
+        format!(
+            "$JSC.R.{}.{unique}",
+            reply_tokens(&self.source, &self.account.name, &self.consumer)
+        )
+    }
+
+    fn post(&self, posts: &mut Posts, to: &[u8], reply: &str, headers: &[u8], payload: &[u8]) {
+        let (account, reply) = (&self.account, reply.as_bytes());
+        posts.post(&Post { account, to, subject: to, reply, headers, payload });
+    }
+
+    /// Sets the timer to `at`, unless it fires earlier.
+    fn arm(self: &Arc<Self>, state: &mut State, at: Mono) {
+        if state.armed.is_none_or(|armed| at < armed) {
+            state.armed = Some(at);
+            let timed: Weak<dyn Timed> = Arc::<Self>::downgrade(self) as _;
+            self.ctx.deadlines.set(timed, at);
+        }
+    }
+
+    /// Replaces all subscriptions with these.
+    fn listen(&self, subjects: &[(&str, &[u8])]) {
+        let sublist = &self.account.sublist;
+        for sub in self.endpoint().take_subs(false) {
+            sublist.remove(&sub);
+            sub.close();
+        }
+        for (subject, sid) in subjects {
+            let endpoint = Arc::downgrade(self.endpoint());
+            let sub = Arc::new(Subscription::new(endpoint, subject.as_bytes(), b"", sid));
+            if sublist.insert(sub.clone()).is_ok() {
+                // Cannot fail: the old subscriptions are gone, so the sids are free.
+                let _ = self.endpoint().add_sub(self.ctx.hub.seed, &sub);
+            }
+        }
+    }
+
+    /// Retries soon unless the consumer is delivering; a new connection may reach the origin.
+    pub(super) fn retry(self: &Arc<Self>) {
+        self.hurry(&mut self.state.lock(), self.ctx.hub.env.clock().now());
+    }
+
+    fn hurry(self: &Arc<Self>, state: &mut State, now: Mono) {
+        /// Time for the connection to exchange interest.
+        const SOON: Duration = Duration::from_millis(250);
+        state.link.join(now);
+        match state.phase {
+            Phase::Resting(_) | Phase::Asked => {
+                (state.fails, state.asked) = (0, None);
+                self.again(state, now.after(SOON));
+            }
+            Phase::Following => self.arm(state, now.after(SOON)),
+            Phase::Stopped | Phase::Releasing => {}
+        }
+    }
+
+    /// Notices that an external origin is back, also if it connects to another server.
+    fn look(self: &Arc<Self>, state: &mut State, now: Mono) {
+        if self.source.external.is_none()
+            || matches!(state.phase, Phase::Stopped | Phase::Releasing)
+        {
+            return;
+        }
+        if state.link.note(self.account.has_interest(self.delete_subject().as_bytes())) {
+            self.hurry(state, now);
+        }
+        let next = now.after(link::POLL + self.spread(state));
+        self.arm(state, next);
+    }
+
+    /// The timeout of a request that was sent at `asked`.
+    fn timeout(&self, state: &State, asked: Mono) -> Duration {
+        let usual = if self.source.consumer.is_some() { RESET_WITHIN } else { ANSWERED_WITHIN };
+        state.link.timeout(asked, usual)
+    }
+
+    /// Notes that the consumer is lost. In a cluster, the same crash may have taken the leader that
+    /// has to answer the next request.
+    fn note_loss(&self, state: &mut State, now: Mono) {
+        if self.source.external.is_none() && self.ctx.is_clustered() {
+            state.link.lose(now);
+        }
+    }
+
+    /// Schedules another consumer request, with backoff.
+    fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
+        if state.phase == Phase::Following {
+            self.note_loss(state, now);
+        }
+        if state.link.is_starting(now) {
+            state.fails = 0;
+        }
+        let mut backoff = (BACKOFF * state.fails).min(BACKOFF_MAX);
+        // An origin that has just delivered is there, and need not wait for those that are not.
+        if state.phase != Phase::Following {
+            backoff += self.spread(state);
+        }
+        let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
+        state.phase = Phase::Resting(at);
+        state.drop_unstored();
+        state.features = Features::first(self.is_mirror);
+        self.listen(&[]);
+        self.arm(state, at);
+    }
+}
+
+impl Service for Origin {
+    fn hears(&self) -> Hears {
+        Hears::Deliveries
+    }
+
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
+        let now = self.ctx.hub.env.clock().now();
+        let mut state = self.state.lock();
+        let state = &mut *state;
+        for kind in arrivals.chunk_by(|one, next| one.sub.sid() == next.sub.sid()) {
+            if kind[0].sub.sid() == ANSWER {
+                kind.iter().for_each(|arrival| self.answered(state, arrival, now, posts));
+                continue;
+            }
+            let messages = kind.iter().map(Incoming::new);
+            // An operator's consumer may still deliver from before its reset, so those messages are
+            // dropped.
+            if state.phase == Phase::Asked && self.source.consumer.is_none() {
+                self.keep_early(state, messages);
+            } else {
+                state.is_alive = true;
+                self.receive(state, messages, now, posts);
+            }
+        }
+    }
+}
+
+impl Timed for Origin {
+    fn lane(&self) -> Option<Lane> {
+        Some(Lane::Assets(self.account.id))
+    }
+
+    fn publisher(&self) -> Arc<Endpoint> {
+        self.endpoint().clone()
+    }
+
+    fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
+        let mut state = self.state.lock();
+        let state = &mut *state;
+        if state.armed.is_some_and(|armed| armed > now) {
+            return;
+        }
+        state.armed = None;
+        self.look(state, now);
+        match state.phase {
+            Phase::Resting(at) if at <= now => self.request_consumer(state, now, posts),
+            Phase::Resting(at) => self.arm(state, at),
+            Phase::Asked => {
+                let asked = state.asked.unwrap_or(now);
+                let late = asked.after(self.timeout(state, asked));
+                if late <= now {
+                    // The backoff is for origins that cannot be reached.
+                    match state.is_alive {
+                        true => state.fails = 0,
+                        false => state.fails += u32::from(!state.link.is_electing(asked)),
+                    }
+                    self.again(state, now);
+                } else {
+                    self.arm(state, late);
+                }
+            }
+            Phase::Following => {
+                let heard = state.heard.unwrap_or(now);
+                let late = heard.after(state.link.silence(heard, SILENCE.to_std()));
+                if late <= now {
+                    self.again(state, now);
+                } else {
+                    self.arm(state, late);
+                }
+            }
+            Phase::Stopped | Phase::Releasing => {}
+        }
+    }
+}
