@@ -144,10 +144,10 @@ pub const CANCELLED_PER_UNSUB: usize = 4096;
 pub const CANCELLED_BYTES_PER_UNSUB: usize = 512 << 10;
 /// Most advertised servers of its hub that a leaf node remembers.
 pub const HUB_URLS_MAX: usize = 1024;
-/// Log lines that an account's clients can cause at once.
-pub const LOG_LINES_AT_ONCE: u32 = 10_000;
-/// They can cause one more in this time.
-pub const LOG_LINE_INTERVAL: Duration = Duration::from_millis(100);
+/// Log lines that an account's clients can cause at once, and the time in which they can cause one more.
+pub const LOG_LINES_OF_ACCOUNT: (u32, Duration) = (10_000, Duration::from_millis(100));
+/// The same for the notices, warnings and errors of one place in the code.
+pub const LOG_LINES_OF_PLACE: (u32, Duration) = (200_000, Duration::from_millis(10));
 /// Most requests from other servers whose latency one account measures at a time.
 pub const MEASURED_REQUESTS: usize = 10_000;
 /// Longest reply subject of such a request, bytes. Those that servers make have about 50.

@@ -3,19 +3,20 @@
 use super::account_limits::{AccountLimits, Elsewhere};
 use super::endpoint::Endpoint;
 use super::hash::Seed;
-use super::hub::Traffic;
+use super::hub::{Hub, Traffic};
 use super::interest::{Interest, Teller};
 use super::kind::Kind;
 use super::links::Links;
-use super::log_budget::LogBudget;
 use super::posts::Posts;
 use super::return_path::ReturnPaths;
 use super::slow_link::SlowLink;
 use super::sublist::Sublist;
+use crate::base::limits::LOG_LINES_OF_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step::{self, Allowance};
 use crate::base::{Clock, Rng};
 use crate::config::accounts::AccountTrace;
+use crate::logging::Budget;
 use crate::wire::subject;
 use crate::wire::transform::Transform;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -52,7 +53,7 @@ pub struct Account {
     pub long_steps: Arc<Allowance>,
     /// The route or gateway that last had a backlog when the server sent to it in this account.
     pub(super) backlog: SlowLink,
-    pub(super) log_budget: LogBudget,
+    log_budget: Budget,
 }
 
 /// Stores messages that enter an account through a service export. Their publishers belong to
@@ -220,13 +221,26 @@ impl Account {
             links: Links::default(),
             long_steps: Arc::default(),
             backlog: SlowLink::default(),
-            log_budget: LogBudget::default(),
+            log_budget: Budget::default(),
             keeper: ArcSwapOption::empty(),
             consumers: ArcSwapOption::empty(),
             return_paths: Arc::default(),
             trace: ArcSwapOption::empty(),
             turns: tokio::sync::Mutex::new(()),
         }
+    }
+
+    /// Whether a line that one of its clients has caused may be logged now. The budget is the
+    /// account's, so that a new connection does not renew it.
+    pub(crate) fn may_log(&self, hub: &Hub) -> bool {
+        let charged = self.log_budget.charge(LOG_LINES_OF_ACCOUNT, hub.env.clock().now());
+        if let Some(left_out @ 1..) = charged {
+            hub.log.warn(format_args!(
+                "Clients of account {:?} cause too many log lines, {left_out} were left out",
+                self.name
+            ));
+        }
+        charged.is_some()
     }
 
     /// A route or gateway that cannot keep up with what the server sends in this account. Requests

@@ -21,7 +21,6 @@ pub mod interest;
 pub mod kind;
 pub mod leaf_payload;
 pub mod links;
-mod log_budget;
 mod matched;
 pub mod no_responders;
 pub mod outbound;

@@ -9,6 +9,7 @@
 //! Lines, labels, rotated files and syslog frames have upstream's format, because people and tools
 //! read them (Go: `logger/log.go`, `logger/syslog.go`, `server/log.go`).
 
+mod budget;
 mod capture;
 mod escape;
 mod file;
@@ -17,16 +18,19 @@ pub mod redact;
 pub mod syslog;
 mod writer;
 
+pub(crate) use budget::Budget;
 pub use capture::Captured;
 
 use crate::base::Env;
 use crate::base::zone::Zone;
 use arc_swap::ArcSwap;
+use budget::Places;
 use escape::Escaped;
 use file::LogFile;
 use line::{Form, Style};
 use std::fmt::Arguments;
 use std::io;
+use std::panic::Location;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -156,6 +160,7 @@ struct Inner {
     trace: AtomicBool,
     trace_verbose: AtomicBool,
     lost: Arc<AtomicU64>,
+    places: Places,
     route: ArcSwap<Route>,
 }
 
@@ -207,6 +212,7 @@ impl Logger {
             trace: AtomicBool::new(false),
             trace_verbose: AtomicBool::new(false),
             lost: Arc::default(),
+            places: Places::default(),
             route: ArcSwap::from_pointee(Route::None),
         }))
     }
@@ -327,18 +333,21 @@ impl Logger {
     }
 
     /// Logs normal operation.
+    #[track_caller]
     pub fn info(&self, text: Arguments<'_>) {
-        self.write(Level::Info, text);
+        self.write_within_budget(Level::Info, text);
     }
 
     /// Logs a warning.
+    #[track_caller]
     pub fn warn(&self, text: Arguments<'_>) {
-        self.write(Level::Warn, text);
+        self.write_within_budget(Level::Warn, text);
     }
 
     /// Logs an error.
+    #[track_caller]
     pub fn error(&self, text: Arguments<'_>) {
-        self.write(Level::Error, text);
+        self.write_within_budget(Level::Error, text);
     }
 
     /// Logs why the server cannot continue, and flushes the log. The caller must end the server.
@@ -359,6 +368,18 @@ impl Logger {
     pub fn trace(&self, text: Arguments<'_>) {
         if self.trace_on() {
             self.write(Level::Trace, text);
+        }
+    }
+
+    /// Writes a line, unless the place that it comes from has used up its [`budget`].
+    #[track_caller]
+    fn write_within_budget(&self, level: Level, text: Arguments<'_>) {
+        match self.0.places.charge(Location::caller(), self.0.env.clock().now()) {
+            None => {}
+            Some(0) => self.write(level, text),
+            Some(left_out) => {
+                self.write(level, format_args!("{text} ({left_out} such lines were left out)"));
+            }
         }
     }
 

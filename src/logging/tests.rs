@@ -278,3 +278,13 @@ fn a_dead_collector_is_not_tried_at_every_line() {
     let new = Syslog::remote(&env, &format!("tcp://{addr}")).unwrap_err().to_string();
     assert_eq!(new, format!("error connecting to syslog: \"dial tcp {addr}: i/o timeout\""));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_from_one_place_is_cut_and_hides_no_other_line() {
+    let (at_once, _) = crate::base::limits::LOG_LINES_OF_PLACE;
+    let (log, lines) = Logger::captured(&Env::simulated(1));
+    (0..at_once + 10).for_each(|_| log.warn(format_args!("flood")));
+    log.warn(format_args!("other"));
+    assert_eq!(lines.texts().len(), at_once as usize + 1);
+    assert!(lines.contains(Level::Warn, "other"));
+}
