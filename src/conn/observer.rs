@@ -7,6 +7,7 @@ use crate::model::ClientInfo;
 use crate::ocsp::Invalid;
 use std::fmt;
 use std::sync::Arc;
+use tokio::sync::futures::OwnedNotified;
 
 /// Receives connection events. Methods run on the connection's thread, outside of deliveries unless
 /// noted, and must not block.
@@ -35,8 +36,8 @@ pub trait Observer: Send + Sync + fmt::Debug {
     /// An account has gained or lost a client.
     fn counted(&self, account: &Arc<Account>);
 
-    /// Whether so many events wait that a client should not cause more at will.
-    fn is_behind(&self) -> bool;
+    /// If so many events wait that a client should not cause more at will: ends once all are sent.
+    fn backlog(&self) -> Option<OwnedNotified>;
 
     /// The trace of a message is complete. This is called during deliveries, too.
     fn traced(&self, trace: &Arc<Trace>);

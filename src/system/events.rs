@@ -22,6 +22,7 @@ use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::futures::OwnedNotified;
 
 /// Heartbeat interval of an account's connection count event.
 const ACCOUNT_INTERVAL: Duration = Duration::from_secs(30);
@@ -175,8 +176,10 @@ impl Observer for System {
         self.tell_connections(account);
     }
 
-    fn is_behind(&self) -> bool {
-        self.outbox.length().0 >= EVENTS_BEHIND
+    fn backlog(&self) -> Option<OwnedNotified> {
+        // Made first, so that it hears of an outbox that empties right after the look.
+        let emptied = self.outbox_emptied.clone().notified_owned();
+        (self.outbox.length().0 >= EVENTS_BEHIND).then_some(emptied)
     }
 
     fn traced(&self, trace: &Arc<Trace>) {

@@ -177,6 +177,7 @@ impl System {
         while let Some(message) = self.outbox.pop() {
             self.publish(&message);
         }
+        self.outbox_emptied.notify_waiters();
     }
 
     /// Publishes a message now. Not to be called from within a delivery.

@@ -58,6 +58,7 @@ pub struct System {
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The system account's own messages, in the order in which they are published.
     outbox: Turns<Message>,
+    outbox_emptied: Arc<Notify>,
     sequence: AtomicU64,
     queues: Queues,
     /// The subscriptions in each served account, by the account's id.
@@ -88,6 +89,7 @@ impl System {
             account,
             endpoint: OnceLock::new(),
             outbox: Turns::new(usize::MAX),
+            outbox_emptied: Arc::default(),
             sequence: AtomicU64::new(0),
             queues: Queues::default(),
             served: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),

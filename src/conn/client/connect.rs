@@ -70,8 +70,9 @@ impl Session {
             // Many of them may have arrived at once, and each may check signatures.
             tokio::task::yield_now().await;
             // Each causes several events, which are never dropped.
-            while client.ctx.observer().is_some_and(|observer| observer.is_behind()) {
-                Box::pin(self.who.hub.env.clock().sleep(Duration::from_millis(1))).await;
+            let backlog = || client.ctx.observer()?.backlog().map(Box::pin);
+            while let Some(sent) = backlog() {
+                sent.await;
             }
         }
         let before = self.options.take();
