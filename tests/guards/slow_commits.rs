@@ -153,10 +153,12 @@ fn messages_that_wait_for_streams_count_against_their_account() {
         let headers = "NATS/1.0\r\nNats-Expected-Last-Sequence: 7\r\n\r\n";
         (0..9).for_each(|_| client.publish(name, &inbox, headers, [b'x'; 10_000]));
     }
-    let refused = client.drain(sid);
+    let mut refused = vec![client.next(sid)];
+    refused.extend(client.drain(sid));
     servers[1].signal(Signal::CONT);
-    assert!((1..=18).contains(&refused.len()), "{} are refused", refused.len());
     refused.iter().for_each(|answer| assert_eq!(answer.json()["error"]["code"], 429));
+    // 39 of the 54 fit. Messages count twice while they move from one queue to the next.
+    assert!(refused.len() <= 36, "{} are refused", refused.len());
 }
 
 #[test]

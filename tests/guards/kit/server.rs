@@ -1,7 +1,7 @@
 //! A server process with a directory of its own. Dropping it kills the process.
 
 use super::{Client, PATIENCE, eventually};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -104,8 +104,14 @@ impl Server {
         eventually("the server has stopped", || (!self.is_running()).then_some(()));
     }
 
+    /// Sends a signal. After `STOP` it waits until all threads stand, which may take a while.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.process.as_ref().unwrap()), signal).unwrap();
+        let pid = Pid::from_child(self.process.as_ref().unwrap());
+        kill_process(pid, signal).unwrap();
+        if signal == Signal::STOP {
+            let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(pid), events).unwrap();
+        }
     }
 
     pub fn pid(&self) -> u32 {

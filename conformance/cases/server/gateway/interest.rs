@@ -92,6 +92,8 @@ async fn queue_groups_are_told_once(cx: Cx) {
         sids.sort();
         assert_eq!(sids, ["0", "2", "3", "4"]);
         client.flush().await;
+        // The message may arrive before its server has counted it.
+        publisher.flush().await;
         assert_eq!(sent(&a, "B").await, 1);
         drop(a);
         connected(&b, 0, 0).await;
