@@ -2,12 +2,18 @@
 
 use super::lock::{Mutex, Rank};
 use super::tasks::TaskScope;
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
 /// Work that counts as running until it drops its argument.
 type Job = Box<dyn FnOnce(Running) + Send>;
+
+thread_local! {
+    /// The place of the job that [`ThreadShare::spawn`] runs on this thread.
+    static PLACE: RefCell<Option<Running>> = const { RefCell::new(None) };
+}
 
 /// Runs blocking work in order on a limited number of threads, so that the rest of the pool stays
 /// free for others. Clones share the limit.
@@ -35,7 +41,17 @@ impl ThreadShare {
 
     /// Runs `work` once one of the threads is free. It must not wait for other work of this share.
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
-        self.add(Box::new(|_running| work()));
+        struct Ended;
+        impl Drop for Ended {
+            fn drop(&mut self) {
+                leave_place();
+            }
+        }
+        self.add(Box::new(|running| {
+            PLACE.set(Some(running));
+            let _ended = Ended;
+            work();
+        }));
     }
 
     /// Like [`ThreadShare::spawn`], for a blocking task. It keeps its place in the share while it
@@ -64,6 +80,12 @@ impl ThreadShare {
         let share = self.clone();
         self.0.tasks.spawn_blocking(move || job(Running(share)));
     }
+}
+
+/// Gives this job's place in its share to the next job, and lets it end beside the share. A job calls
+/// this before it waits long for something that only it waits for, so such threads stay few.
+pub(crate) fn leave_place() {
+    drop(PLACE.take());
 }
 
 /// Starts the next job when one ends, even by a panic.
@@ -106,5 +128,20 @@ mod tests {
         drop(release);
         tasks.wait().await;
         assert!(order.try_iter().eq(0..10));
+    }
+
+    #[tokio::test]
+    async fn a_job_that_leaves_its_place_holds_up_no_other() {
+        let tasks = TaskScope::new();
+        let share = ThreadShare::new(&tasks, 1);
+        let ((release, released), (done, is_done)) = (mpsc::channel(), mpsc::channel());
+        share.spawn(move || {
+            leave_place();
+            done.send(released.recv_timeout(std::time::Duration::from_secs(30))).unwrap();
+        });
+        share.spawn(move || release.send(()).unwrap());
+        tasks.wait().await;
+        assert_eq!(is_done.try_recv(), Ok(Ok(())));
+        assert_eq!(share.0.queue.lock().running, 0);
     }
 }

@@ -7,8 +7,11 @@
 
 use super::Stream;
 use crate::base::histogram::Underway;
+use crate::base::limits::LONG_STEP_TIME;
+use crate::base::share;
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::stream::Store;
+use crate::jetstream::stream::locked::Locked;
 use crate::store::commit::{CommitError, Syncable};
 use crate::store::stream::{StoreError, StreamStore};
 use std::collections::VecDeque;
@@ -30,11 +33,19 @@ pub struct Written {
 /// The sync threads' handle on a stream.
 pub struct Syncer(pub Weak<Stream>);
 
+/// Locks the stream. If a long request holds it, the syncs of other streams go on meanwhile.
+fn lock_beside_others(stream: &Stream) -> Locked<'_> {
+    stream.lock_within(LONG_STEP_TIME).unwrap_or_else(|| {
+        share::leave_place();
+        stream.lock()
+    })
+}
+
 impl Syncable for Syncer {
     fn sync(&self) -> io::Result<u64> {
         let Some(stream) = self.0.upgrade() else { return Ok(0) };
         let (count, batch) = {
-            let mut state = stream.lock();
+            let mut state = lock_beside_others(&stream);
             let count = state.ingest.written.count;
             let Store::File(store) = &mut state.store else { return Ok(count) };
             match store.begin_sync() {
@@ -56,7 +67,7 @@ impl Syncable for Syncer {
             Err(e) => return stream.sync_failed(e.source()),
         };
         let released = {
-            let Written { parked, unacked, .. } = &mut stream.lock().ingest.written;
+            let Written { parked, unacked, .. } = &mut lock_beside_others(&stream).ingest.written;
             unacked.end(durable, || stream.ctx.hub.env.clock().now(), &stream.ctx.latencies.ack);
             let end = parked.partition_point(|(count, _)| *count <= durable);
             parked.drain(..end).collect::<Vec<_>>()
