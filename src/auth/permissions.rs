@@ -67,7 +67,7 @@ struct Lists {
 
 impl Lists {
     /// Whether MQTT passes on messages under `subject` whose own subject is denied.
-    fn denies_carried(&self, mut subject: &[u8]) -> bool {
+    fn denies_carried(&self, mut subject: &[u8], counts_any: bool) -> bool {
         /// A retained birth certificate has two prefixes.
         const PREFIXES_MAX: usize = 2;
         let Some(deny) = &self.deny else { return false };
@@ -77,7 +77,8 @@ impl Lists {
                 Some(Carried::Of(own)) if !deny.matches_plain(own, Star::CoversRest) => {
                     subject = own
                 }
-                Some(_) => return true,
+                Some(Carried::Of(_)) => return true,
+                Some(Carried::Any) => return counts_any,
             }
         }
         false
@@ -167,14 +168,25 @@ impl Checker {
     /// Whether a client would reach MQTT subscribers of a denied subject by publishing to `subject`.
     /// This does not apply to servers, which store the messages of their own clients there.
     pub fn denies_publish_by_mqtt(&self, subject: &[u8]) -> bool {
-        self.publish.denies_carried(subject)
+        self.publish.denies_carried(subject, true)
             || stored_will(subject).is_some_and(|own| !self.can_publish(own))
+    }
+
+    /// Whether `subject` names MQTT's copy of a denied one. Unlike a client, a server may send the
+    /// records that do not name their topic.
+    pub(crate) fn denies_copy(&self, subject: &[u8]) -> bool {
+        self.publish.denies_carried(subject, false)
+    }
+
+    /// Whether a client may publish to `subject`, or have the server do so.
+    pub(crate) fn lets_client_publish(&self, subject: &[u8]) -> bool {
+        self.can_publish(subject) && !self.denies_publish_by_mqtt(subject)
     }
 
     /// Whether a message on `subject` would show a client one to a denied subject; see
     /// [`Checker::denies_publish_by_mqtt`].
     pub fn denies_delivery_by_mqtt(&self, subject: &[u8]) -> bool {
-        self.subscribe.denies_carried(subject)
+        self.subscribe.denies_carried(subject, true)
     }
 
     /// Whether `reply` may be an inbox of the user. Most users may not publish to their own

@@ -368,3 +368,33 @@ fn a_leaf_node_with_an_invalid_denial_learns_no_subscriptions() {
     write!(socket, "CONNECT {connect}\r\n").unwrap();
     assert!(!BufReader::new(socket).lines().map_while(Result::ok).any(|it| it.contains("secret")));
 }
+
+#[test]
+fn a_leaf_node_gets_no_copy_of_a_topic_that_it_may_not_read() {
+    for permissions in [
+        r#"publish: {deny: ">"}, subscribe: {allow: "ok.>"}"#,
+        r#"publish: {deny: "$JS.>"}, subscribe: {deny: "secret.>"}"#,
+    ] {
+        let mut hub = Hub::start(permissions);
+        let mut leaf = hub.leaf();
+        leaf.exchange("LS+ >\r\n");
+        for subject in ["$MQTT.msgs.secret.x", "$MQTT.rmsgs.secret.x", "$MQTT.sub.x", "ok.x"] {
+            hub.owner.publish(subject, "", "", "");
+        }
+        hub.owner.flush();
+        assert_eq!(leaf.exchange(""), ["LMSG ok.x 0"], "{permissions}");
+    }
+}
+
+#[test]
+fn neither_a_trace_nor_a_leaf_node_writes_the_copy_of_a_denied_topic() {
+    let mut hub = Hub::start(r#"publish: {deny: "secret.>"}"#);
+    let seen = hub.owner.subscribe("*.*.secret.x");
+    hub.owner.flush();
+    hub.leaf().exchange("LMSG $sparkplug.certificates.secret.x 0\r\n\r\n");
+    let mut client = hub.server.client("l");
+    for dest in ["$MQTT.rmsgs.secret.x", "ok.trace.secret.x"] {
+        client.publish("ok.x", "", &format!("NATS/1.0\r\nNats-Trace-Dest: {dest}\r\n\r\n"), "");
+    }
+    assert_eq!(hub.owner.next(seen).subject, "ok.trace.secret.x");
+}

@@ -15,7 +15,8 @@ impl Caller {
         let allows = |subject: &[u8]| {
             self.permissions.as_ref().is_none_or(|user| {
                 let mapped = destinations(&self.account, subject).unwrap_or_default();
-                user.can_publish(subject) && mapped.iter().all(|to| user.can_publish(to))
+                user.lets_client_publish(subject)
+                    && mapped.iter().all(|to| user.lets_client_publish(to))
             })
         };
         Asked::read(by, p, allows, |problem| self.client.log_error(problem))

@@ -17,8 +17,6 @@ use crate::wire::subject::{self, is_internal, split_return_path};
 const ACK: &[u8] = b"$JS.ACK.";
 /// The prefix of responses through service imports.
 const RESPONSE: &[u8] = b"_R_.";
-/// Prefixes under which MQTT stores messages for the subscribers of the rest of the subject.
-const MQTT_STORES: [&[u8]; 2] = [b"$MQTT.msgs.", b"$MQTT.rmsgs."];
 
 /// What to do with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,10 +106,9 @@ impl Inbound<'_> {
     /// Whether the peer may reach the subjects that a message to `subject` goes on to. As upstream,
     /// an `allow` list names the subjects before mappings.
     fn may_end_up(&self, user: &Checker, subject: &[u8], is_listed: bool) -> bool {
-        let stored = MQTT_STORES.iter().find_map(|store| subject.strip_prefix(*store));
-        if let Some(topic) = stored.or_else(|| crate::wire::mqtt::topic::stored_will(subject)) {
-            // An `allow` list says what crosses to this side, not what the peer may keep here.
-            return !user.denies_publish(topic);
+        // An `allow` list says what crosses to this side, not what the peer may keep here.
+        if user.denies_copy(subject) {
+            return false;
         }
         let allows = |to: &Vec<u8>| match is_listed {
             true => {

@@ -8,8 +8,8 @@ use crate::broker::interest::{Interest, Teller};
 use crate::broker::{Account, CloseReason, Kind};
 use crate::conn::context::Phase;
 use crate::conn::peer::pulse::Pulsing;
-use crate::wire::subject::LOOP_DETECTION;
-use crate::wire::subject::collide;
+use crate::wire::mqtt::topic::carriers_of;
+use crate::wire::subject::{LOOP_DETECTION, collide, strict_subset_match};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -31,6 +31,8 @@ impl Leaf {
                     allowed.push("$MQTT.>".to_owned());
                 }
             }
+        } else if let Some(side) = &mut permissions.subscribe {
+            side.deny.extend(carriers_of(&side.deny));
         }
         let [incoming, outgoing] = self.jetstream_denies(account);
         let with = |side: Option<SubjectPermission>, denied: Vec<String>| {
@@ -172,11 +174,16 @@ impl Leaf {
 fn reaches_mqtt_streams(permissions: &Permissions) -> bool {
     const ASKED: [&[u8]; 2] =
         [b"$JS.API.STREAM.INFO.$MQTT_sess", b"$JS.*.API.STREAM.INFO.$MQTT_sess"];
-    let covers = |entry: &String| ASKED.iter().any(|asked| collide(entry.as_bytes(), asked));
-    let sent = permissions.publish.as_ref().and_then(|side| side.allow.as_ref());
-    let is_named = |entry: &&String| entry.starts_with("$JS.");
-    let heard = permissions.subscribe.iter().flat_map(|side| side.allow.iter().flatten());
-    sent.is_none_or(|allow| allow.iter().any(covers)) || heard.filter(is_named).any(covers)
+    let passes = |side: &SubjectPermission, counts: fn(&str) -> bool| {
+        ASKED.iter().any(|asked| {
+            let allows = |entry: &String| counts(entry) && collide(entry.as_bytes(), asked);
+            side.allow.as_ref().map_or(counts(">"), |allow| allow.iter().any(allows))
+                && !side.deny.iter().any(|entry| strict_subset_match(asked, entry.as_bytes()))
+        })
+    };
+    let is_named = |entry: &str| entry.starts_with("$JS.");
+    permissions.publish.as_ref().is_none_or(|sent| passes(sent, |_| true))
+        || permissions.subscribe.as_ref().is_some_and(|heard| passes(heard, is_named))
 }
 
 /// The subjects that an account maps to others.

@@ -81,15 +81,29 @@ pub enum Carried<'a> {
     Any,
 }
 
+/// The prefixes under which a server passes on a message to the rest of the subject.
+const COPIES: [&str; 3] = ["$MQTT.msgs.", "$MQTT.rmsgs.", "$sparkplug.certificates."];
+
+/// The patterns under which a server may pass on messages to these ones. Another server gets
+/// deliveries by their deliver subject, so those are among them.
+pub(crate) fn carriers_of(patterns: &[String]) -> Vec<String> {
+    const RETAINED_CERTIFICATES: &str = "$MQTT.rmsgs.$sparkplug.certificates.";
+    const OF_ANY: [&str; 4] = ["$MQTT.qos2.in.>", "$MQTT.JSA.>", "$MQTT.sess.>", "$MQTT.sub.>"];
+    let prefixes = || COPIES.into_iter().chain([RETAINED_CERTIFICATES]);
+    let copies = patterns.iter().flat_map(|own| prefixes().map(move |it| format!("{it}{own}")));
+    let of_any = OF_ANY.into_iter().filter(|_| !patterns.is_empty());
+    copies.chain(of_any.map(str::to_owned)).collect()
+}
+
 /// Which messages a server passes on under `subject`, if any.
 #[inline]
 pub fn carried(subject: &[u8]) -> Option<Carried<'_>> {
-    const COPIES: [&[u8]; 3] = [b"$MQTT.msgs.", b"$MQTT.rmsgs.", b"$sparkplug.certificates."];
     const RECORDS: [&[u8]; 2] = [b"$MQTT.qos2.in.", b"$MQTT.JSA."];
     if subject.first() != Some(&b'$') {
         return None;
     }
-    let copy = COPIES.iter().find_map(|prefix| subject.strip_prefix(*prefix)).map(Carried::Of);
+    let copy =
+        COPIES.iter().find_map(|prefix| subject.strip_prefix(prefix.as_bytes())).map(Carried::Of);
     copy.or_else(|| stored_will(subject).map(Carried::Of)).or_else(|| {
         RECORDS.iter().any(|prefix| subject.starts_with(prefix)).then_some(Carried::Any)
     })

@@ -246,10 +246,7 @@ impl Connection {
 
     /// Whether the client may publish to the mapped subject `to`.
     pub(crate) fn may_publish(scope: &Scope<'_>, to: &[u8]) -> bool {
-        !topic::is_reserved(to)
-            && scope
-                .permissions
-                .is_none_or(|user| user.can_publish(to) && !user.denies_publish_by_mqtt(to))
+        !topic::is_reserved(to) && scope.permissions.is_none_or(|user| user.lets_client_publish(to))
     }
 
     /// Stores a retained message or a Sparkplug birth certificate.
