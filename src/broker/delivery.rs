@@ -11,14 +11,14 @@ use super::outbound::Sent;
 use super::posts::Dropped;
 use super::return_path::{ReturnPath, SERVICES};
 use super::routed::Address;
-use super::service::{Arrival, Hears};
+use super::service::{Arrival, Hears, Sender};
 use super::sub::Subscription;
 use super::trace::{HOP, untraced};
 use crate::base::limits::OUTPUT_PER_WRITE;
 use crate::base::long_step;
 use crate::wire::headers;
 use crate::wire::parser::parse_size;
-use crate::wire::subject::is_gateway_reply;
+use crate::wire::subject::{is_api_request, is_gateway_reply};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -246,6 +246,12 @@ impl<'a> Delivery<'a> {
             if self.flags & flag::DENY_FILTER != 0 && !self.endpoint.may_forward(subject, queues) {
                 continue;
             }
+            // A leaf connection does not say who sent a message, and one may follow on any link.
+            if is_api_request(subject)
+                && Sender::of(self.by, self.source.parts(message).0) == Sender::Answer
+            {
+                continue;
+            }
             if remote_latency::is_measured(subject) {
                 remote_latency::time_answer(self.by, subject);
             }
@@ -255,8 +261,10 @@ impl<'a> Delivery<'a> {
             if let Some(hop) = self.hop {
                 let block = changed.get_or_insert_with(|| self.source.parts(message).1.to_vec());
                 headers::replace(block, HOP, hop.as_bytes());
-            } else if message.has_headers() && (self.by.posted || target.import.is_some()) {
-                // Nobody has checked a trace destination in this message for this account.
+            } else if message.has_headers()
+                && (self.by.posted || target.import.is_some() || changed.is_some())
+            {
+                // Nobody has checked a trace destination in these headers for this account.
                 let block = changed.map_or_else(|| self.source.parts(message).1.into(), Cow::Owned);
                 changed = match untraced(block) {
                     Cow::Owned(block) => Some(block),

@@ -43,25 +43,33 @@ pub enum Sender {
     Answer,
 }
 
+impl Sender {
+    /// Who sent a message with this reply subject, unless it is a consumer's delivery.
+    #[inline]
+    pub(super) fn of(by: &Publisher<'_>, reply: &[u8]) -> Self {
+        let scope = &by.scope;
+        if reply.starts_with(b"$JS.ACK.") || scope.relayed.contains(&ExportId::ANSWER) {
+            Self::Answer
+        } else if !by.posted {
+            Self::Connection
+        } else if !scope.relayed.is_empty() {
+            Self::Import
+        } else if scope.from == Kind::Internal {
+            Self::Server
+        } else if scope.maps && !reply.is_empty() {
+            // Streams and consumers post without mappings.
+            Self::Service
+        } else {
+            Self::Answer
+        }
+    }
+}
+
 impl Arrival<'_> {
     /// Who sent it.
     #[inline]
     pub fn sender(&self, by: &Publisher<'_>) -> Sender {
-        let scope = &by.scope;
-        if self.is_delivery() || scope.relayed.contains(&ExportId::ANSWER) {
-            Sender::Answer
-        } else if !by.posted {
-            Sender::Connection
-        } else if !scope.relayed.is_empty() {
-            Sender::Import
-        } else if scope.from == Kind::Internal {
-            Sender::Server
-        } else if scope.maps && !self.reply.is_empty() {
-            // Streams and consumers post without mappings.
-            Sender::Service
-        } else {
-            Sender::Answer
-        }
+        if self.is_delivery() { Sender::Answer } else { Sender::of(by, self.reply) }
     }
 
     /// Whether it has passed no service import, here or on another server. Only such a message can

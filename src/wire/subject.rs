@@ -249,6 +249,20 @@ pub fn is_server_request(subject: &[u8]) -> bool {
     }
 }
 
+/// Whether JetStream's API of any domain takes messages on this subject as requests.
+#[inline]
+pub(crate) fn is_api_request(subject: &[u8]) -> bool {
+    subject.strip_prefix(b"$JS.").is_some_and(|rest| {
+        let mut tokens = tokens(rest);
+        match [(); 3].map(|()| tokens.next().unwrap_or_default()) {
+            [b"API", _, _] => true,
+            // A domain's prefix also leads to the subjects of its buckets.
+            [b"ACK" | b"FC" | b"EVENT", _, _] | [_, _, b"$KV" | b"$OBJ"] => false,
+            [_, api, _] => api == b"API",
+        }
+    })
+}
+
 /// Whether the subject is server-generated, and so exempt from leaf node permissions.
 pub fn is_internal(subject: &[u8]) -> bool {
     let prefixes = ["$LDS.", "_R_.", "$JS.ACK.", "_GR_.", "$GR."];

@@ -398,3 +398,19 @@ fn neither_a_trace_nor_a_leaf_node_writes_the_copy_of_a_denied_topic() {
     }
     assert_eq!(hub.owner.next(seen).subject, "ok.trace.secret.x");
 }
+
+#[test]
+fn an_answer_is_no_request_behind_a_leaf_connection() {
+    let mut hub = Hub::start("");
+    let mut leaf = hub.leaf();
+    leaf.exchange("LS+ $JS.edge.API.>\r\n");
+    hub.owner.publish("ok.s", "$JS.edge.API.STREAM.DELETE.A", "", "");
+    hub.owner.flush();
+    hub.owner.publish("ok.s", "$JS.edge.API.$KV.bucket.key", "", "");
+    hub.owner.publish("$JS.edge.API.INFO", "", "", "");
+    hub.owner.flush();
+    let mut subjects: Vec<_> =
+        leaf.exchange("").iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()).collect();
+    subjects.sort();
+    assert_eq!(subjects, ["$JS.edge.API.$KV.bucket.key", "$JS.edge.API.INFO"]);
+}
