@@ -84,9 +84,15 @@ impl ImportedSubjects {
         })
     }
 
-    /// Maps the importer's request subject `asked` to the exporter's; `None` if that is too long.
+    /// Maps the importer's request subject `asked` to the exporter's; `None` if that is too long,
+    /// or has `>` for a last `*`. Services take it for a wildcard, which covers more than the export.
     pub fn target(&self, asked: &[u8]) -> Option<Vec<u8>> {
+        let ends_in = |subject: &[u8], token: u8| match subject {
+            [last] | [.., b'.', last] => *last == token,
+            _ => false,
+        };
         self.take(asked, &self.there)
+            .filter(|to| !(ends_in(to, b'>') && ends_in(self.there.as_bytes(), b'*')))
     }
 
     fn take(&self, subject: &[u8], to: &str) -> Option<Vec<u8>> {
