@@ -200,6 +200,10 @@ pub const TRACE_REPORT_MAX: usize = 4 * 1024 * 1024;
 /// Most tokens of a subscription with wildcards. This bounds the depth of the trie, and so the
 /// stack.
 pub const MAX_PATTERN_TOKENS: usize = 4096;
+/// Tokens of such a subscription that do not count towards [`MAX_ACCOUNT_PATTERN_TOKENS`].
+pub const FREE_PATTERN_TOKENS: usize = 32;
+/// Most further tokens in all of an account's. Each takes about 280 bytes, unless patterns begin alike.
+pub const MAX_ACCOUNT_PATTERN_TOKENS: usize = 256 << 10;
 
 // JetStream
 

@@ -74,3 +74,23 @@ fn the_tokens_that_an_import_adds_to_a_subscription_count() {
     importer.flush();
     eventually("it warns", || server.log().contains("too many stream imports").then_some(()));
 }
+
+#[test]
+fn the_tokens_of_long_patterns_are_limited_for_an_account() {
+    let server = Server::start(crate::kit::ACCOUNTS);
+    let long = |n: usize| format!("x{n}.{}*", "a.".repeat(2000));
+    let subscribes = |client: &mut crate::kit::Client, subject: &str| {
+        client.errors.clear();
+        client.subscribe(subject);
+        client.flush();
+        client.errors.is_empty()
+    };
+    let (mut first, mut second) = (server.client("a"), server.client("a"));
+    let accepted = (0..200).take_while(|n| subscribes(&mut first, &long(*n))).count();
+    assert_eq!(accepted, 133);
+    assert!(first.errors[0].contains("too many tokens"));
+    assert!(!subscribes(&mut second, &long(200)) && subscribes(&mut second, "a.*.b"));
+    assert!(subscribes(&mut server.client("b"), &long(200)));
+    drop(first);
+    eventually("there is room again", || subscribes(&mut second, &long(200)).then_some(()));
+}

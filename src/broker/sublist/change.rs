@@ -49,6 +49,16 @@ impl Sublist {
         Ok(Change { sub, comes: true, literal })
     }
 
+    /// Whether a client or leaf node may add a subscription to `subject`, given the memory that the
+    /// account's long patterns take. Those of streams and other servers count, but are not refused.
+    #[inline]
+    pub(crate) fn has_room_for(&self, subject: &[u8]) -> bool {
+        let more = deep_tokens(subject);
+        more == 0
+            || subject::is_literal(subject)
+            || self.index.read().deep_tokens + more <= limits::MAX_ACCOUNT_PATTERN_TOKENS
+    }
+
     /// Prepares removing `sub`, which was added before.
     pub fn going(&self, sub: Arc<Subscription>) -> Change {
         let literal = subject::is_literal(sub.subject()).then(|| self.seed.hash(sub.subject()));
@@ -128,7 +138,10 @@ impl Index {
         self.count += counts(&sub);
         match literal {
             Some(hash) => self.insert_literal(hash, sub),
-            None => self.wildcards.entry(sub.subject()).insert(sub),
+            None => {
+                self.deep_tokens += deep_tokens(sub.subject());
+                self.wildcards.entry(sub.subject()).insert(sub);
+            }
         }
     }
 
@@ -139,8 +152,20 @@ impl Index {
         };
         if removed {
             self.count -= counts(sub);
+            if literal.is_none() {
+                self.deep_tokens -= deep_tokens(sub.subject());
+            }
         }
         removed
+    }
+}
+
+/// The tokens of a pattern that count against its account.
+#[inline]
+fn deep_tokens(pattern: &[u8]) -> usize {
+    match pattern.len() > 2 * limits::FREE_PATTERN_TOKENS {
+        true => subject::token_count(pattern).saturating_sub(limits::FREE_PATTERN_TOKENS),
+        false => 0,
     }
 }
 

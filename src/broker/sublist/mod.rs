@@ -43,6 +43,8 @@ struct Index {
     literals: Table<Entry>,
     wildcards: Trie,
     count: usize,
+    /// The tokens in `wildcards` that count against the account.
+    deep_tokens: usize,
     watches: Watches,
     /// The interest announced to other servers; empty on a single server.
     interests: Vec<Arc<Interest>>,
@@ -298,6 +300,7 @@ impl Index {
             literals: Table::default(),
             wildcards: Trie::new(seed),
             count: 0,
+            deep_tokens: 0,
             watches: Watches::default(),
             interests: Vec::new(),
         }

@@ -319,7 +319,9 @@ impl Caller {
                 self.endpoint.set_flag(flag::DENY_FILTER, true);
             }
         }
-        if state.max_sub_tokens > 0 && subject::token_count(subject) > state.max_sub_tokens {
+        if state.max_sub_tokens > 0 && subject::token_count(subject) > state.max_sub_tokens
+            || !self.account.sublist.has_room_for(subject)
+        {
             return Err(Refused::Tokens);
         }
         if state.max_subs.is_some_and(|max| self.endpoint.subs_len() >= max) {

@@ -192,7 +192,9 @@ impl Session<'_> {
         } else if !is_valid_subject(subject) {
             leaf.send_err("Invalid Subscription");
             leaf.log_repeatable("Invalid Subscription");
-        } else if self.max_subs.is_some_and(|max| leaf.subs.count() >= max) {
+        } else if self.max_subs.is_some_and(|max| leaf.subs.count() >= max)
+            || !self.account.sublist.has_room_for(subject)
+        {
             let text = "maximum subscriptions exceeded";
             leaf.send_err(text);
             if leaf.ctx.first_in_a_while(&format!("{text} in {}", self.account.name)) {
