@@ -210,7 +210,7 @@ pub const MAX_ACCOUNT_PATTERN_TOKENS: usize = 256 << 10;
 /// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
 /// as its messages have, before they count against the account's storage.
 pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
-/// The same bytes at which a restore is refused, whatever the account may store.
+/// The same bytes of all running restores at which one is refused, whatever the account may store.
 pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
 /// Most restores and snapshots of one account that run on a server at the same time.
 pub const TRANSFERS_MAX: usize = 16;

@@ -107,18 +107,25 @@ fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
     tar_with_meta(br#"{"name":"S"}"#, files)
 }
 
+fn tar_header(name: &str, size: u64) -> [u8; 512] {
+    let mut head = [0_u8; 512];
+    head[..name.len()].copy_from_slice(name.as_bytes());
+    head[124..135].copy_from_slice(format!("{size:011o}").as_bytes());
+    head[148..156].fill(b' ');
+    let sum: u32 = head.iter().map(|byte| u32::from(*byte)).sum();
+    head[148..154].copy_from_slice(format!("{sum:06o}").as_bytes());
+    head
+}
+
+fn tar_file(name: &str, content: &[u8]) -> Vec<u8> {
+    let mut out = [&tar_header(name, content.len() as u64)[..], content].concat();
+    out.resize(out.len().next_multiple_of(512), 0);
+    out
+}
+
 fn tar_with_meta(meta: &[u8], files: &[(&str, &[u8])]) -> Vec<u8> {
-    let mut out = Vec::new();
-    for (name, content) in [("meta.inf", meta)].iter().chain(files) {
-        let mut head = [0_u8; 512];
-        head[..name.len()].copy_from_slice(name.as_bytes());
-        head[124..135].copy_from_slice(format!("{:011o}", content.len()).as_bytes());
-        head[148..156].fill(b' ');
-        let sum: u32 = head.iter().map(|byte| u32::from(*byte)).sum();
-        head[148..154].copy_from_slice(format!("{sum:06o}").as_bytes());
-        out.extend([&head[..], content].concat());
-        out.resize(out.len().next_multiple_of(512), 0);
-    }
+    let mut out = tar_file("meta.inf", meta);
+    out.extend(files.iter().flat_map(|(name, content)| tar_file(name, content)));
     out.resize(out.len() + 1024, 0);
     packed(&out)
 }
@@ -550,4 +557,28 @@ fn an_archive_counts_until_its_stream_does() {
         b.drain(end).pop()
     });
     assert_eq!(end.json()["state"]["messages"], 50_000);
+}
+
+#[test]
+fn the_restores_of_an_account_share_the_limit_on_indexes() {
+    const INDEX: u64 = 300 << 20;
+    let server = server();
+    let mut b = server.client("b");
+    let mut begin_with_index = |name: &str| {
+        let mut start = tar_file("meta.inf", format!(r#"{{"name":"{name}"}}"#).as_bytes());
+        start.extend(tar_header("msgs/index.db", INDEX));
+        let to = begin(&mut b, name)["deliver_subject"].as_str().unwrap().to_owned();
+        let (inbox, sid) = b.inbox();
+        b.publish(&to, &inbox, "", packed(&start));
+        (to, inbox, sid)
+    };
+    let restores = ["S", "T"].map(&mut begin_with_index);
+    // Either may come second. A chunk is answered with the error of those before it.
+    eventually("one is refused", || {
+        restores.iter().find_map(|(to, inbox, sid)| {
+            b.publish(to, inbox, "", packed(&[0]));
+            let mut answers = b.drain(*sid).into_iter();
+            answers.find(|it| String::from_utf8_lossy(&it.body).contains("too many consumers"))
+        })
+    });
 }

@@ -63,12 +63,12 @@ impl Page {
         (Self { total, offset, limit }, all)
     }
 
-    /// Ends the page early if the configurations of its items are large. Clients go on after the
+    /// Ends the page early if its items are large. Clients go on after the
     /// items that they got, or after `limit`.
-    pub(super) fn shorten<T>(&mut self, items: &mut Vec<T>, config_len: impl Fn(&T) -> usize) {
+    pub(super) fn shorten<T>(&mut self, items: &mut Vec<T>, len: impl Fn(&T) -> usize) {
         let mut bytes = 0;
         let is_beyond = |item| {
-            bytes += config_len(item);
+            bytes += len(item);
             bytes > LIST_BYTES_MAX
         };
         let fitting = items.iter().position(is_beyond).unwrap_or(items.len()).max(1);
@@ -232,7 +232,9 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
         if !totals.is_empty() {
             let offset = usize::try_from(request.offset).unwrap_or(0);
             page = Page { total: totals.len(), offset, limit: SUBJECTS };
-            info.state.subjects = totals.page(offset, SUBJECTS);
+            let mut subjects = Vec::from_iter(totals.page(offset, SUBJECTS));
+            page.shorten(&mut subjects, |(subject, _)| json::compact(subject).len());
+            info.state.subjects = BTreeMap::from_iter(subjects);
         }
     }
     if info.cluster.is_none() {

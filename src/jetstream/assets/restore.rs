@@ -54,6 +54,7 @@ struct RestoreAdmission<'a> {
     configs: &'a mut Held,
     /// What they add to the table of assignments besides that.
     other_bytes: i64,
+    overhead: Held,
 }
 
 impl Admission for RestoreAdmission<'_> {
@@ -68,6 +69,11 @@ impl Admission for RestoreAdmission<'_> {
         self.account.change_usage(self.config, bytes);
         self.reserved += bytes;
         true
+    }
+
+    fn hold_overhead(&mut self, bytes: u64) -> u64 {
+        self.overhead.set(bytes as usize);
+        self.account.held.archives.bytes() as u64
     }
 
     fn admit(&mut self, info: &mut FileConsumerInfo, state: &ConsumerState) -> Result<(), String> {
@@ -161,6 +167,7 @@ pub fn restore_stream(
         consumers: Vec::new(),
         configs,
         other_bytes: 0,
+        overhead: account.held.archives.hold(),
     };
     restore::restore(place, &info, &mut admission, now_ns, input).map_err(|e| {
         match account.stream(&config.name) {

@@ -231,10 +231,13 @@ pub fn check_filters<'a>(filters: impl IntoIterator<Item = &'a String>) -> Resul
 }
 
 /// The tokens of a consumer's filters that count against its account. The indexes of filters take
-/// many times their length.
+/// many times their length. Long tokens count by their bytes.
 pub fn filter_tokens(config: &ConsumerConfig) -> usize {
+    const BYTES_PER_TOKEN: usize = 32;
     let filters = config.filter_subjects.iter().chain([&config.filter_subject]);
-    let tokens: usize = filters.map(|filter| token_count(filter.as_bytes())).sum();
+    let weight =
+        |filter: &String| token_count(filter.as_bytes()).max(filter.len() / BYTES_PER_TOKEN);
+    let tokens: usize = filters.map(weight).sum();
     tokens.saturating_sub(FREE_FILTER_TOKENS)
 }
 

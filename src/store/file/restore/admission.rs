@@ -35,6 +35,12 @@ pub trait Admission {
         true
     }
 
+    /// Notes how many more bytes the archive has in consumers, indexes and gaps than in messages.
+    /// Returns those of all restores that share the limit.
+    fn hold_overhead(&mut self, bytes: u64) -> u64 {
+        bytes
+    }
+
     /// Checks a consumer, and completes its configuration.
     ///
     /// # Errors
@@ -61,6 +67,10 @@ impl<A: Admission> Admission for &mut A {
 
     fn reserve(&mut self, bytes: u64) -> bool {
         A::reserve(self, bytes)
+    }
+
+    fn hold_overhead(&mut self, bytes: u64) -> u64 {
+        A::hold_overhead(self, bytes)
     }
 
     fn admit(
@@ -99,7 +109,8 @@ impl<'a> Meter<'a> {
     /// Counts other bytes.
     pub fn add_overhead(&mut self, bytes: u64) -> Result<(), RestoreError> {
         self.overhead = self.overhead.saturating_add(bytes);
-        if self.overhead.saturating_sub(self.bytes) > RESTORE_OVERHEAD_MAX {
+        let own = self.overhead.saturating_sub(self.bytes);
+        if own > RESTORE_OVERHEAD_MAX || self.admission.hold_overhead(own) > RESTORE_OVERHEAD_MAX {
             return Err(RestoreError::Overhead);
         }
         self.reserve()
