@@ -5,7 +5,7 @@ keys! {
     enum Account in "account" {
         /// the users of the account
         Users("users"): ListOfBlocks(User), reloads Yes;
-        /// for those that have none
+        /// for those of `users` that have none
         DefaultPermissions("default_permissions"): Block(Permissions), reloads Yes;
         /// the account's public nkey
         Nkey("nkey"): String, reloads Yes;
