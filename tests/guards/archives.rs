@@ -564,21 +564,14 @@ fn the_restores_of_an_account_share_the_limit_on_indexes() {
     const INDEX: u64 = 300 << 20;
     let server = server();
     let mut b = server.client("b");
-    let mut begin_with_index = |name: &str| {
+    let [first, second] = ["S", "T"].map(|name| {
         let mut start = tar_file("meta.inf", format!(r#"{{"name":"{name}"}}"#).as_bytes());
         start.extend(tar_header("msgs/index.db", INDEX));
         let to = begin(&mut b, name)["deliver_subject"].as_str().unwrap().to_owned();
-        let (inbox, sid) = b.inbox();
-        b.publish(&to, &inbox, "", packed(&start));
-        (to, inbox, sid)
-    };
-    let restores = ["S", "T"].map(&mut begin_with_index);
-    // Either may come second. A chunk is answered with the error of those before it.
-    eventually("one is refused", || {
-        restores.iter().find_map(|(to, inbox, sid)| {
-            b.publish(to, inbox, "", packed(&[0]));
-            let mut answers = b.drain(*sid).into_iter();
-            answers.find(|it| String::from_utf8_lossy(&it.body).contains("too many consumers"))
-        })
+        // A chunk is answered once it has been read.
+        b.request(&to, "", packed(&start));
+        to
     });
+    assert_refused(&b.request(&second, "", "").json(), "too many consumers");
+    assert!(!b.request(&first, "", "").json().to_string().contains("too many consumers"));
 }
