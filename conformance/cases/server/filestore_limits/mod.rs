@@ -4,6 +4,7 @@
 mod derived;
 mod files;
 mod gaps;
+mod many_subjects;
 mod reading;
 mod reopened;
 mod rewritten;
@@ -11,6 +12,7 @@ mod rewritten;
 crate::collect! {
     derived,
     gaps,
+    many_subjects,
     reading,
     reopened,
     rewritten,

@@ -18,6 +18,7 @@ pub(crate) mod filtered;
 mod internals;
 pub(crate) mod js;
 mod kinds;
+mod lagging_replicas;
 mod leaders;
 mod long_runs;
 mod lost_files;
@@ -26,6 +27,7 @@ mod messages;
 mod mixed_roles;
 mod monitoring;
 mod peers;
+mod pending_expiries;
 mod placement;
 mod positions;
 pub(crate) mod raft_traffic;
@@ -69,6 +71,7 @@ crate::collect! {
     entry_codecs,
     feeds,
     internals,
+    lagging_replicas,
     leaders,
     long_runs,
     lost_files,
@@ -76,6 +79,7 @@ crate::collect! {
     mixed_roles,
     monitoring,
     peers,
+    pending_expiries,
     placement,
     positions,
     redeliveries,

@@ -7,14 +7,21 @@ mod assets;
 mod claims;
 mod crossings;
 mod decisions;
+mod departures;
 mod documents;
 mod domains;
 mod extension;
+mod failure_reports;
 mod gateways;
+mod healing;
 mod health;
+mod hubs;
 mod imports;
+mod leaf_pulls;
 mod leaks;
+mod legacy_moves;
 mod loads;
+mod memberships;
 mod mixed;
 mod moves;
 mod outages;
@@ -25,12 +32,15 @@ mod reassignments;
 mod recoveries;
 mod relays;
 mod releases;
+mod replays;
 mod reports;
 mod resolvers;
+mod retention_changes;
 mod scaling;
 mod setbacks;
 mod shrinking;
 mod sites;
+mod slow_moves;
 mod spokes;
 mod stores;
 mod table;
@@ -44,14 +54,21 @@ crate::collect! {
     claims,
     crossings,
     decisions,
+    departures,
     documents,
     domains,
     extension,
+    failure_reports,
     gateways,
+    healing,
     health,
+    hubs,
     imports,
+    leaf_pulls,
     leaks,
+    legacy_moves,
     loads,
+    memberships,
     mixed,
     moves,
     outages,
@@ -62,11 +79,14 @@ crate::collect! {
     recoveries,
     relays,
     releases,
+    replays,
     reports,
     resolvers,
+    retention_changes,
     scaling,
     setbacks,
     shrinking,
+    slow_moves,
     spokes,
     stores,
     table,
