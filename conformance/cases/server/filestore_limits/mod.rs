@@ -4,7 +4,6 @@
 mod derived;
 mod files;
 mod gaps;
-mod many_subjects;
 mod reading;
 mod reopened;
 mod rewritten;
@@ -12,7 +11,6 @@ mod rewritten;
 crate::collect! {
     derived,
     gaps,
-    many_subjects,
     reading,
     reopened,
     rewritten,

@@ -4,7 +4,7 @@ use super::cluster::{Cluster, ELECTION, cluster};
 use super::filtered::filtered;
 use super::js::{MS, sequences, take};
 use super::meddling::listen;
-use super::raft_traffic::{consumer_copy, floors_reach, member};
+use super::raft_traffic::{consumer_copy, floors_reach, last_index, member};
 use super::replicas::{
     consumer_led_by_first, hand_lead, raft_group, replicas_hold, stream_led_by_first,
 };
@@ -96,18 +96,26 @@ async fn a_failed_catch_up_keeps_the_logs(cx: &Cx, requests: usize) {
     };
     next_request().await;
     cluster.stop(1).await;
-    js.publish_many("S", 10).await;
+    for _ in 0..10 {
+        js.publish("S", "").await;
+    }
     js.ack_all(&js.fetch("S", "C", 1).await).await;
     for _ in 1..requests {
         next_request().await;
     }
+    let ends =
+        [last_index(&cluster, 0, &groups[0]).await, last_index(&cluster, 0, &groups[1]).await];
     cluster.stop(0).await;
     cluster.start(1).await;
-    // That is longer than any election timeout.
+    // That is longer than any election timeout. Server 1 may lead once it has got the entries from server 2.
     never(Duration::from_secs(10), async || {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        member(&cluster, 1, &groups[0]).await["state"] == "LEADER"
-            || member(&cluster, 1, &groups[1]).await["state"] == "LEADER"
+        let mut leads_too_early = false;
+        for (group, end) in groups.iter().zip(ends) {
+            let state = member(&cluster, 1, group).await;
+            leads_too_early |= state["state"] == "LEADER" && state["pindex"].as_u64() < Some(end);
+        }
+        leads_too_early
     })
     .await;
     drop(unanswered);
@@ -157,11 +165,15 @@ async fn a_replica_learns_of_a_consumer_late(cx: &Cx, is_deleted: bool) {
     js.publish("one", "").await;
     replica_has(&cluster, late, "S", 2).await;
 
-    // That replica saw no interest in the first message.
+    // Upstream's replica saw no interest in the first message. This server's has kept it.
     hand_lead(&js, "S.C", late).await;
-    let fetched = js.fetch("S", "C", 1).await;
-    assert_eq!(sequences(&fetched), [2]);
-    assert!(fetched[0].reply.as_ref().unwrap().ends_with(".0"), "no message is pending");
+    let expected = if cx.on_upstream() { &[2][..] } else { &[1, 2] };
+    let fetched = js.fetch("S", "C", expected.len()).await;
+    assert_eq!(sequences(&fetched), expected);
+    assert!(
+        fetched.last().unwrap().reply.as_ref().unwrap().ends_with(".0"),
+        "no message is pending"
+    );
     js.ack_all(&fetched).await;
     floors_reach(&cluster, ("S", "C"), 2).await;
     if is_deleted {

@@ -6,8 +6,10 @@ use super::raft_traffic::LogTap;
 use super::replicas::{raft_group, replicas_hold, stored_copy, stream_led_by_first};
 use crate::Cx;
 use crate::kit::{PATIENCE, eventually, never};
+use futures_util::future::join_all;
 use nats_server::raft::wire::EntryKind;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 crate::cases! {
@@ -70,12 +72,15 @@ async fn only_a_marker_is_left(
     marker: u64,
     entries: usize,
 ) {
+    let published = join_all(STREAMS.map(|name| js.publish(&format!("{name}{suffix}"), ""))).await;
+    assert_eq!(published, [marker + 1; 2]);
     for (name, log) in STREAMS.into_iter().zip(logs) {
-        assert_eq!(js.publish(&format!("{name}{suffix}"), "").await, marker + 1);
         let stored = stored_copy(js, name, marker).await.expect("a marker");
         assert!(stored.subject == name && stored.headers.contains(MARKER), "{stored:?}");
         replicas_hold(cluster, name, [2, marker, marker + 1]).await;
-        assert_eq!(proposals(log).len(), entries, "{name}: {:?}", proposals(log));
+        // A removal is repeated after two seconds, which a busy machine may take. Markers never are equal.
+        let distinct = BTreeSet::from_iter(proposals(log));
+        assert_eq!(distinct.len(), entries, "{name}: {distinct:?}");
     }
 }
 

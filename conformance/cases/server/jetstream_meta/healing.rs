@@ -98,11 +98,12 @@ async fn a_consumer_on_a_removed_server(cx: Cx) {
 async fn the_next_leader_knows_a_spare(cx: Cx) {
     let mut servers = filtered_with_spares(&cx, 3, 1, "").await;
     let (js, _) = inhabit(&servers).await;
-    let _unaware = servers.block(0, &[STATISTICS], &[]);
+    let unaware = servers.block(0, &[STATISTICS], &[]);
     servers.start(3).await;
     has_members(&servers, 4).await;
     evacuate(&servers, &js).await;
     lead_meta(&servers, 1).await;
+    drop(unaware);
     both_are_on(&js, &[0, 1, 3]).await;
 }
 

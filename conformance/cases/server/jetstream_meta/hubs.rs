@@ -51,13 +51,15 @@ async fn a_hub_without_jetstream(cx: Cx) {
 
     let mut answers = send(&js, "$JS.spoke.API.STREAM.CREATE.S", &stream("S", 1, json!({}))).await;
     let created = next_json(&mut answers).await;
-    assert!(created["config"]["name"] == "S" && created["domain"].is_null(), "{created}");
+    assert_eq!(created["config"]["name"], "S");
     nothing_more(&mut answers).await;
     ask_at(&js, "$JS.spoke.API.STREAM.CREATE.T", stream("T", 1, json!({}))).await;
     assert_eq!(ask_at(&js, "$JS.spoke.API.STREAM.INFO.T", Value::Null).await["domain"], "spoke");
     for (at, streams) in [(5, 0), (6, 2)] {
         assert_eq!(servers.server(at).json("/jsz").await["streams"], streams);
     }
+    // Only the information names the domain.
+    assert_eq!(created["domain"], Value::Null);
 }
 
 /// Three servers of domain `hub`, and server 3 of domain `spoke`, which shares the system account.

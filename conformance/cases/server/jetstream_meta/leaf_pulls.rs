@@ -139,7 +139,9 @@ async fn two_ways_and_one_delivery(cx: Cx) {
         assert_eq!(payloads(&puller.pull(1).await), [payload]);
     }
     eventually(ELECTION, async || {
-        servers.copy(2, "S").await["consumer_detail"][0]["delivered"]["stream_seq"] == 2
+        let jsz = servers.server(2).json("/jsz?acc=A&consumers=true").await;
+        let consumer = &jsz["account_details"][0]["stream_detail"][0]["consumer_detail"][0];
+        consumer["delivered"]["stream_seq"] == 2
     })
     .await;
 

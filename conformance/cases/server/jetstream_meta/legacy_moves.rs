@@ -5,7 +5,7 @@ use super::sites::supercluster;
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION};
 use crate::cases::server::jetstream_cluster::js::{Js, stream, with};
-use crate::cases::server::jetstream_cluster::meddling::{Entries, peer, send, servers_in};
+use crate::cases::server::jetstream_cluster::meddling::{Entries, peer, servers_in};
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     LogTap, META, REASSIGN_STREAM, forward, freeze, last_index, member, thaw,
 };
@@ -48,6 +48,7 @@ impl Scene {
     /// The only replica is down, so nobody asks the meta leader to take the move over.
     async fn stalled(cx: &Cx) -> Self {
         let mut scene = Self::new(cx, 3, 1, "S-1").await;
+        scene.js.consumer("S", "C", json!({})).await;
         scene.servers.stop(1).await;
         scene.begin_move(3..6).await;
         assert!(scene.group().await["desired"].is_null());
@@ -140,7 +141,12 @@ async fn excludes_other_changes_of_the_peers(cx: Cx) {
 
     // Another retention leaves the peers alone. Only the stream's server would answer.
     let config = stream("S", 1, with(tags(&["S-1"]), json!({"retention": "interest"})));
-    send(&scene.js, "$JS.API.STREAM.UPDATE.S", &config).await;
+    let answer = scene.js.soon("STREAM.UPDATE.S", config).await;
+    if cx.on_upstream() {
+        // The oracle is newer than upstream's test, and refuses this, too.
+        return assert_eq!(answer.unwrap()["error"]["err_code"], 10124);
+    }
+    assert_eq!(answer, None);
     assert_eq!(servers_in(&scene.with_origin().await["peers"]), [1, 3, 4, 5]);
     assert_eq!(scene.log.assignment("S").await["stream"]["retention"], "interest");
 }

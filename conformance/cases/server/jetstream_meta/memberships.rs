@@ -153,6 +153,11 @@ async fn the_survivor_was_about_to_leave(cx: Cx) {
     for gone in [1, 2] {
         js.ask("STREAM.PEER.REMOVE.S", json!({"peer": peer(gone)})).await;
     }
+    if cx.on_upstream() {
+        // Upstream's test only marks the removal in memory. With the entry in its log, the oracle stays
+        // without a leader.
+        return;
+    }
     settled(&js, "S", 1, |at| at == 0).await;
     assert_eq!(js.publish_at_last("S", "").await, 2);
     js.holds("S", 2).await;

@@ -355,12 +355,15 @@ async fn successors_keep_their_state(cx: Cx) {
     marks.iter().for_each(|mark| std::fs::write(mark, "").unwrap());
     create(&js, "U", json!({}), &[]).await;
     has_only(&servers, &["S", "T", "T.C", "U"]).await;
-    // Heartbeats tell the server what is committed, and it writes a consumer's state with a delay.
+    // A replica writes its messages with a delay.
     tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
     servers.kill(2);
-    let _alone = servers.block(2, &["$NRG.AE.S-", "$NRG.AE.C-"], &["$NRG.V.S-", "$NRG.V.C-"]);
+    let alone = servers.block(2, &["$NRG.AE.S-", "$NRG.AE.C-"], &["$NRG.V.S-", "$NRG.V.C-"]);
     servers.start(2).await;
     has_only(&servers, &["S", "T", "T.C", "U"]).await;
+    assert_eq!(extent(&servers.copy(2, "S").await["state"]), [1, 1, 1]);
+    // After a kill, the consumer may need a leader to tell it that its last entry is committed.
+    drop(alone);
     reaches(&servers, 1).await;
     assert!(marks.iter().all(|mark| mark.exists()));
 }

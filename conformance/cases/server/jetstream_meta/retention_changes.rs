@@ -76,6 +76,8 @@ async fn no_move_meanwhile(cx: Cx) {
     let (js, mut log) = (servers.js(0).await, LogTap::on(&servers.sys(0).await, META).await);
     placed(&js, "S", 3, json!({})).await;
     hand_lead(&js, "S", 1).await;
+    // Without a consumer that needs more peers, the oracle changes the retention in one step.
+    ephemeral(&js, json!({})).await;
     let unheard = servers.block(0, &["$SYS.JSC.STREAM.ASSIGNMENT.RECONCILE"], &[]);
     update(&js, "S", 3, interest()).await;
     eventually(ELECTION, async || log.assignment("S").await["group"]["desired"].is_object()).await;

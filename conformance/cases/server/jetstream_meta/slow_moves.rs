@@ -117,8 +117,8 @@ async fn an_old_peer_stays_behind(cx: Cx) {
 async fn the_target_lacks_the_messages(cx: Cx) {
     let (servers, js, subject) = with_a_small_budget(&cx, 1000).await;
     let (sys, group) = (servers.sys(0).await, raft_group(&js.info("S").await));
-    // A server that is no peer holds the whole budget.
-    let (mut part, mut parts) = begin_catch_up(&sys, subject, 9).await;
+    // Another catch-up holds the whole budget.
+    let (mut part, mut parts) = begin_catch_up(&sys, subject, 2).await;
     update(&js, "S", 3, tags(&["site:B"])).await;
     let size = async || member(&servers, 0, &group).await["size"].take();
     eventually(ELECTION, async || size().await == 6).await;
