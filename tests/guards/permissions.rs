@@ -370,19 +370,21 @@ fn a_leaf_node_with_an_invalid_denial_learns_no_subscriptions() {
 }
 
 #[test]
-fn a_leaf_node_gets_no_copy_of_a_topic_that_it_may_not_read() {
+fn a_leaf_node_gets_the_copies_of_the_topics_that_it_may_read() {
     for permissions in [
         r#"publish: {deny: ">"}, subscribe: {allow: "ok.>"}"#,
-        r#"publish: {deny: "$JS.>"}, subscribe: {deny: "secret.>"}"#,
+        r#"publish: {deny: "$JS.>"}, subscribe: {deny: ["secret.>", "$JS.>"]}"#,
     ] {
         let mut hub = Hub::start(permissions);
         let mut leaf = hub.leaf();
         leaf.exchange("LS+ >\r\n");
-        for subject in ["$MQTT.msgs.secret.x", "$MQTT.rmsgs.secret.x", "$MQTT.sub.x", "ok.x"] {
+        for subject in
+            ["$MQTT.msgs.secret.x", "$MQTT.rmsgs.secret.x", "$MQTT.sub.x", "$MQTT.msgs.ok.x"]
+        {
             hub.owner.publish(subject, "", "", "");
         }
         hub.owner.flush();
-        assert_eq!(leaf.exchange(""), ["LMSG ok.x 0"], "{permissions}");
+        assert_eq!(leaf.exchange(""), ["LMSG $MQTT.msgs.ok.x 0"], "{permissions}");
     }
 }
 
@@ -413,4 +415,14 @@ fn an_answer_is_no_request_behind_a_leaf_connection() {
         leaf.exchange("").iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()).collect();
     subjects.sort();
     assert_eq!(subjects, ["$JS.edge.API.$KV.bucket.key", "$JS.edge.API.INFO"]);
+}
+
+#[test]
+fn a_leaf_node_that_answers_the_api_may_keep_the_hubs_sessions() {
+    let mut hub = Hub::start(r#"publish: ["ok.>", "$MQTT.>"], subscribe: {deny: "secret.>"}"#);
+    let mut leaf = hub.leaf();
+    leaf.exchange("LS+ $MQTT.>\r\n");
+    hub.owner.publish("$MQTT.sess.edge.x", "", "", "");
+    hub.owner.flush();
+    assert_eq!(leaf.exchange(""), ["LMSG $MQTT.sess.edge.x 0"]);
 }

@@ -1,6 +1,7 @@
 //! Attaches a leaf connection to its account after the handshake, and detaches it at the end.
 
 use super::Leaf;
+use super::mqtt_permissions::extend_for_mqtt;
 use crate::auth::permissions::{Checker, CheckerIds};
 use crate::auth::users::{Permissions, SubjectPermission};
 use crate::broker::endpoint::Owner;
@@ -8,8 +9,7 @@ use crate::broker::interest::{Interest, Teller};
 use crate::broker::{Account, CloseReason, Kind};
 use crate::conn::context::Phase;
 use crate::conn::peer::pulse::Pulsing;
-use crate::wire::mqtt::topic::carriers_of;
-use crate::wire::subject::{LOOP_DETECTION, collide, strict_subset_match};
+use crate::wire::subject::LOOP_DETECTION;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -23,17 +23,7 @@ impl Leaf {
         mut permissions: Permissions,
         account: &Account,
     ) -> Result<(), CloseReason> {
-        // MQTT clients of a leaf node may keep their sessions on the other side; only `deny`
-        // forbids it. A hub decides itself whether its leaf nodes may.
-        if self.remote.is_some() || reaches_mqtt_streams(&permissions) {
-            for side in permissions.publish.iter_mut().chain(&mut permissions.subscribe) {
-                if let Some(allowed) = side.allow.as_mut().filter(|allowed| !allowed.is_empty()) {
-                    allowed.push("$MQTT.>".to_owned());
-                }
-            }
-        } else if let Some(side) = &mut permissions.subscribe {
-            side.deny.extend(carriers_of(&side.deny));
-        }
+        extend_for_mqtt(&mut permissions, self.remote.is_some());
         let [incoming, outgoing] = self.jetstream_denies(account);
         let with = |side: Option<SubjectPermission>, denied: Vec<String>| {
             let mut side = side.unwrap_or_default();
@@ -167,23 +157,6 @@ impl Leaf {
     pub(super) fn is_hub(&self) -> bool {
         self.kind() == Kind::Leaf
     }
-}
-
-/// Whether the servers on one side may manage MQTT's streams on the other, in any domain. They can
-/// then read and change all that is under `$MQTT.` anyway.
-fn reaches_mqtt_streams(permissions: &Permissions) -> bool {
-    const ASKED: [&[u8]; 2] =
-        [b"$JS.API.STREAM.INFO.$MQTT_sess", b"$JS.*.API.STREAM.INFO.$MQTT_sess"];
-    let passes = |side: &SubjectPermission, counts: fn(&str) -> bool| {
-        ASKED.iter().any(|asked| {
-            let allows = |entry: &String| counts(entry) && collide(entry.as_bytes(), asked);
-            side.allow.as_ref().map_or(counts(">"), |allow| allow.iter().any(allows))
-                && !side.deny.iter().any(|entry| strict_subset_match(asked, entry.as_bytes()))
-        })
-    };
-    let is_named = |entry: &str| entry.starts_with("$JS.");
-    permissions.publish.as_ref().is_none_or(|sent| passes(sent, |_| true))
-        || permissions.subscribe.as_ref().is_some_and(|heard| passes(heard, is_named))
 }
 
 /// The subjects that an account maps to others.

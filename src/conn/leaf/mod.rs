@@ -26,6 +26,7 @@ mod imports;
 mod inbound;
 mod joining;
 mod listed;
+mod mqtt_permissions;
 mod notices;
 mod opening;
 mod registry;

@@ -84,15 +84,11 @@ pub enum Carried<'a> {
 /// The prefixes under which a server passes on a message to the rest of the subject.
 const COPIES: [&str; 3] = ["$MQTT.msgs.", "$MQTT.rmsgs.", "$sparkplug.certificates."];
 
-/// The patterns under which a server may pass on messages to these ones. Another server gets
-/// deliveries by their deliver subject, so those are among them.
-pub(crate) fn carriers_of(patterns: &[String]) -> Vec<String> {
+/// The patterns of the copies of messages to these ones.
+pub(crate) fn copies_of(patterns: &[String]) -> Vec<String> {
     const RETAINED_CERTIFICATES: &str = "$MQTT.rmsgs.$sparkplug.certificates.";
-    const OF_ANY: [&str; 4] = ["$MQTT.qos2.in.>", "$MQTT.JSA.>", "$MQTT.sess.>", "$MQTT.sub.>"];
     let prefixes = || COPIES.into_iter().chain([RETAINED_CERTIFICATES]);
-    let copies = patterns.iter().flat_map(|own| prefixes().map(move |it| format!("{it}{own}")));
-    let of_any = OF_ANY.into_iter().filter(|_| !patterns.is_empty());
-    copies.chain(of_any.map(str::to_owned)).collect()
+    patterns.iter().flat_map(|own| prefixes().map(move |it| format!("{it}{own}"))).collect()
 }
 
 /// Which messages a server passes on under `subject`, if any.
