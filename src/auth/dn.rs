@@ -35,7 +35,7 @@ impl Dn {
         &self.0
     }
 
-    /// The subject of a certificate; `None` if it has an unknown type.
+    /// The subject of a certificate; `None` if it has an unknown type, or is empty and so names nobody.
     pub fn from_rdns(rdns: &[Vec<Attribute>]) -> Option<Self> {
         let pair = |a: &Attribute| {
             let (_, name) = TYPES.iter().find(|(oid, _)| a.oid == *oid)?;
@@ -43,7 +43,8 @@ impl Dn {
         };
         let sets = rdns.iter().rev().filter(|rdn| !rdn.is_empty());
         sets.map(|rdn| rdn.iter().rev().map(pair).collect::<Option<Rdn>>())
-            .collect::<Option<_>>()
+            .collect::<Option<Vec<_>>>()
+            .filter(|sets| !sets.is_empty())
             .map(Self)
     }
 
@@ -186,6 +187,7 @@ mod tests {
         let known = [vec![attribute("2.5.4.6")], vec![attribute("2.5.4.3")]];
         assert!(Dn::from_rdns(&known).is_some_and(|d| d.equals(&dn("CN=v,C=v"))));
         assert_eq!(Dn::from_rdns(&[vec![attribute("1.2.3")]]), None);
+        assert_eq!(Dn::from_rdns(&[]), None);
     }
 
     proptest! {

@@ -255,3 +255,26 @@ fn a_long_name_is_not_copied_into_each_request() {
     let headers = service.next(asks).headers;
     assert!(headers.contains(&format!("\"name\":\"{}\"", "n".repeat(256))), "{headers:.400}");
 }
+
+#[test]
+fn a_hub_gets_its_own_names_for_the_requester_and_no_uncovered_trace() {
+    let port = free_port();
+    let accounts = |name| format!("accounts {{ {name} {{ users: [{{user: u, password: u}}] }} }}");
+    let hub =
+        Server::start(&format!("leafnodes {{ listen: 127.0.0.1:{port} }}\n{}", accounts("H")));
+    let remote = format!("{{url: 'nats://u:u@127.0.0.1:{port}', account: L}}");
+    let config = format!("leafnodes {{ remotes: [{remote}] }}\n{}", accounts("L"));
+    let mut leaf = Server::stopped("n2", &config);
+    leaf.run();
+    let (mut service, mut client) = (hub.client("u"), leaf.client("u"));
+    let asked = service.subscribe("asked");
+    // A line without a colon hides the next header, until renaming removes that line.
+    let headers = "NATS/1.0\r\nNats-Request-Info: {\"acc\":\"X\",\"svc\":\"L\"}\r\n\
+                   Nats-Request-Info\r\nNats-Trace-Dest: secret\r\n\r\n";
+    let request = eventually("the request arrives", || {
+        client.publish("asked", "inbox", headers, "");
+        service.drain(asked).pop()
+    });
+    assert!(request.headers.contains(r#"{"acc":"X","svc":"H"}"#), "{}", request.headers);
+    assert!(!request.headers.contains("secret"), "{}", request.headers);
+}

@@ -406,15 +406,15 @@ fn an_answer_is_no_request_behind_a_leaf_connection() {
     let mut hub = Hub::start("");
     let mut leaf = hub.leaf();
     leaf.exchange("LS+ $JS.edge.API.>\r\n");
-    hub.owner.publish("ok.s", "$JS.edge.API.STREAM.DELETE.A", "", "");
-    hub.owner.flush();
-    hub.owner.publish("ok.s", "$JS.edge.API.$KV.bucket.key", "", "");
+    // The acks come in order.
+    for reply in ["$JS.edge.API.STREAM.DELETE.A", "$JS.edge.API.$KV.bucket.key"] {
+        hub.owner.publish("ok.s", reply, "", "");
+    }
+    let first = eventually("an ack arrives", || leaf.exchange("").into_iter().next());
+    assert!(first.starts_with("LMSG $JS.edge.API.$KV.bucket.key "), "{first}");
     hub.owner.publish("$JS.edge.API.INFO", "", "", "");
     hub.owner.flush();
-    let mut subjects: Vec<_> =
-        leaf.exchange("").iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()).collect();
-    subjects.sort();
-    assert_eq!(subjects, ["$JS.edge.API.$KV.bucket.key", "$JS.edge.API.INFO"]);
+    assert_eq!(leaf.exchange(""), ["LMSG $JS.edge.API.INFO 0"]);
 }
 
 #[test]

@@ -133,16 +133,23 @@ impl Hub {
     }
 }
 
-/// The headers of a request for the leaf connection `to`, if its hub has another name for the
-/// requester's account. JetStream and the system account's services there look the account up by
+/// The headers of a request for the leaf connection `to`, if its hub has another name for an
+/// account of the requester. JetStream and the system account's services there look the account up by
 /// that name.
 pub(in crate::broker) fn renamed(hub: &Hub, to: &Endpoint, block: &[u8]) -> Option<Vec<u8>> {
     let names = Some(hub.names_at_hubs.load()).filter(|names| !names.is_empty())?;
     let info = described(block)?;
     let fields = json::parse(info).ok()?;
-    let (by_hub, link) = (names.get(fields.get("acc")?.as_str()?)?, to.owner()?);
-    let (_, name) = by_hub.iter().find(|(addresses, _)| link.leads_to(addresses))?;
-    let info = with_field(info, "acc", name.as_bytes())?;
+    let (link, mut changed) = (to.owner()?, None::<Vec<u8>>);
+    // A request that has passed a further import is for the account in `svc`.
+    for field in ["acc", "svc"] {
+        let by_hub = fields.get(field).and_then(|own| names.get(own.as_str()?));
+        let mut by_hub = by_hub.into_iter().flatten();
+        if let Some((_, name)) = by_hub.find(|(addresses, _)| link.leads_to(addresses)) {
+            changed = with_field(changed.as_deref().unwrap_or(info), field, name.as_bytes());
+        }
+    }
+    let info = changed?;
     headers::with_only(block, REQUEST_INFO, &info)
 }
 

@@ -10,6 +10,7 @@
 //! inbound.rs   which of the peer's messages its permissions let in
 //! joining.rs   permissions, account limits and interest after the handshake
 //! domain.rs    which of JetStream's subjects cross
+//! mqtt_permissions.rs   which of MQTT's subjects cross
 //! notices.rs   what this server tells its own kind beyond upstream's protocol
 //! imports.rs   the imports that both sides apply
 //! registry.rs  the leaf connections of a server
