@@ -79,10 +79,11 @@ pub(super) fn read_unreleased(block: &[u8]) -> Option<(u8, &[u8])> {
 }
 
 /// Gives the stored copy of a released message an id: the sequence that it had while unreleased. The
-/// stream then drops the copy that a repeated PUBREL would store.
-pub(super) fn mark_once(block: &mut Vec<u8>, unreleased_seq: u64) {
+/// stream then drops the copy that a repeated PUBREL would store. Streams behind leaf connections
+/// get the copy too, so the id has the `domain` whose sequence that is.
+pub(super) fn mark_once(block: &mut Vec<u8>, domain: &str, unreleased_seq: u64) {
     block.truncate(block.len() - "\r\n".len());
-    block.extend_from_slice(format!("Nats-Msg-Id:q2-{unreleased_seq}\r\n\r\n").as_bytes());
+    block.extend_from_slice(format!("Nats-Msg-Id:q2-{domain}{unreleased_seq}\r\n\r\n").as_bytes());
 }
 
 const RETAIN: &[u8] = b"Nmqtt-Ret";

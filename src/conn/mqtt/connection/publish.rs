@@ -203,7 +203,7 @@ impl Connection {
         let then = match cause {
             Cause::Packet(identifier) => Then::Answer(Ack::new(kind::PUBACK, identifier)),
             Cause::Release(seq) => {
-                names::mark_once(headers.to_mut(), seq);
+                names::mark_once(headers.to_mut(), &link.sessions.domain, seq);
                 Then::Nothing
             }
             Cause::Will => Then::Nothing,
