@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::launch::{Process, complete};
@@ -233,14 +233,9 @@ impl Server {
 
     // --- its life
 
-    /// Sends a signal. After `STOP` it waits until all threads stand, which may take a while.
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.process.id() as i32).expect("a process id is not zero");
         kill_process(pid, signal).expect("the server still runs");
-        if signal == Signal::STOP {
-            let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-            waitid(WaitId::Pid(pid), events).expect("the server is a child");
-        }
     }
 
     /// Rewrites the configuration, sends SIGHUP, and waits until the server has taken it.
