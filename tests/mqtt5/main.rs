@@ -10,6 +10,7 @@ mod kit;
 mod client;
 mod clusters;
 mod connections;
+mod domains;
 mod forgery;
 mod messages;
 mod packets;

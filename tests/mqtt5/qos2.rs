@@ -1,7 +1,7 @@
 //! Many messages of one publisher in flight, and exactly one delivery of each.
 
 use crate::client::Hello;
-use crate::kit::{Server, eventually, free_port};
+use crate::kit::eventually;
 use crate::packets::*;
 use crate::{Broker, USERS};
 use rustix::process::Signal;
@@ -196,40 +196,4 @@ fn a_new_message_replaces_an_unreleased_one_with_its_identifier() {
         assert_eq!(reader.message().payload, payload);
     }
     broker.await_state("$MQTT_qos2in", "messages", 0);
-}
-
-#[test]
-fn a_message_of_another_domain_is_no_duplicate() {
-    let start = |name: &str, leafnodes: String| {
-        let mqtt = free_port();
-        let config = format!(
-            "jetstream {{ store_dir: \"<store>\", domain: {name} }}
-            mqtt {{ listen: 127.0.0.1:{mqtt} }}
-            leafnodes {{ {leafnodes} }}
-            {USERS}"
-        );
-        let mut server = Server::stopped(name, &config);
-        server.run();
-        Broker { server, mqtt }
-    };
-    let publish_first = |broker: &Broker, text: &str| {
-        let mut writer = broker.device("writer");
-        writer.send(&Message::new("a", text, 2).numbered(1).encode(true));
-        assert_eq!(writer.outcome(PUBREC), (1, 0));
-        writer.send(&ack(PUBREL, 1));
-        assert_eq!(writer.outcome(PUBCOMP), (1, 0));
-    };
-    let port = free_port();
-    let hub = start("hub", format!("listen: 127.0.0.1:{port}"));
-    let mut reader = hub.device("reader");
-    reader.subscribe("a", 1);
-    publish_first(&hub, "near");
-    assert_eq!(reader.take().payload, "near");
-    let leaf = start("edge", format!("remotes: [{{url: 'nats://all:all@127.0.0.1:{port}'}}]"));
-    eventually("the leaf node knows the hub's stream", || {
-        let subs = leaf.get("/leafz?subs=1")["leafs"][0]["subscriptions_list"].to_string();
-        subs.contains("$MQTT.msgs.>").then_some(())
-    });
-    publish_first(&leaf, "far");
-    assert_eq!(reader.take().payload, "far");
 }

@@ -10,15 +10,15 @@ use crate::base::text::{go_duration, parse_u64, quote};
 use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hub, Post, Posts, service};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::topic::RESERVED;
-use crate::wire::mqtt::{Ack, Reason, Version, kind as packet};
+use crate::wire::mqtt::{Ack, Reason, Version, domain, kind as packet};
 use data_encoding::BASE64;
 use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{Semaphore, oneshot};
@@ -123,6 +123,8 @@ pub(super) struct Api {
     pub(super) server: String,
     /// `$JS.API.`, or with the domain that the requests go to.
     prefix: String,
+    /// The domain of the streams, once it is certain. Reply subjects then name it.
+    pub(super) home: OnceLock<String>,
     timeout: Duration,
     /// The random prefix of a reply subject's last token, so that clients cannot forge answers.
     secret: String,
@@ -241,6 +243,7 @@ impl Api {
             endpoint,
             server,
             prefix,
+            home: OnceLock::new(),
             timeout,
             secret: format!("{OURS}{}", hub.rng().letters(12)),
             next: AtomicU64::new(0),
@@ -291,13 +294,15 @@ impl Api {
         {
             reply.extend_from_slice(part.as_bytes());
         }
+        if let Some(home) = self.home.get() {
+            domain::mark(&mut reply, home);
+        }
         (reply, number)
     }
 
     /// Takes out the entry that waits for an answer to `reply`.
     fn claim(&self, reply: &[u8]) -> Option<Waiting> {
-        let last = &reply[memchr::memrchr(b'.', reply)? + 1..];
-        let number = parse_u64(last.strip_prefix(self.secret.as_bytes())?)?;
+        let number = parse_u64(domain::split(reply).0.strip_prefix(self.secret.as_bytes())?)?;
         self.waiting.lock().remove(&number)
     }
 

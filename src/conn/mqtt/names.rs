@@ -2,6 +2,7 @@
 //! servers.
 
 use crate::base::limits::{MAX_CONTROL_LINE, MQTT_NAME_MAX};
+use crate::model::short_hash;
 use crate::wire::mqtt::Qos;
 use crate::wire::{headers, subject};
 use smallvec::SmallVec;
@@ -57,6 +58,7 @@ pub(super) fn published_qos(block: &[u8]) -> Option<Qos> {
 
 const SUBJECT: &[u8] = b"Nmqtt-Subject";
 const RELEASED: &[u8] = b"Nmqtt-PubRel";
+const HOME: &[u8] = b"Nmqtt-Domain";
 const RELEASED_MESSAGE: &[u8] = b"Nmqtt-Released";
 
 /// The header block of a message with QoS 2 until it is released: with the flags of its PUBLISH,
@@ -152,6 +154,16 @@ pub(super) fn release(identifier: u16, message: Option<(&str, u64)>) -> Vec<u8> 
         headers::append(&mut block, RELEASED_MESSAGE, format!("{consumer}.{seq}").as_bytes());
     }
     block
+}
+
+/// Notes in a PUBREL which domain stores it. Its consumer has the same deliver subject in all of them.
+pub(super) fn mark_home(block: &mut Vec<u8>, home: &str) {
+    headers::append(block, HOME, short_hash(home).as_bytes());
+}
+
+/// Whether a PUBREL has [that mark](mark_home) of another domain.
+pub(super) fn is_of_another_domain(block: &[u8], home: &str) -> bool {
+    headers::value(block, HOME).is_some_and(|hash| hash != short_hash(home).as_bytes())
 }
 
 /// The message in [`release`].

@@ -26,6 +26,7 @@ const OLD_SESSION: &str = "$MQTT_sess_";
 struct Info {
     config: Option<StreamConfig>,
     cluster: Option<Cluster>,
+    domain: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -41,6 +42,8 @@ pub(super) struct Wanted<'a> {
     pub(super) insists: bool,
     /// The token of the domain in subjects of sessions; empty without one.
     pub(super) domain: &'a str,
+    /// The domain that the configuration expects the streams in, unless another server decides that.
+    pub(super) home: Option<&'a str>,
 }
 
 /// The replicas of new streams: `stream_replicas`, or one for each server that the routes name.
@@ -76,6 +79,7 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<bool, String>
         ..stream(SESSIONS)
     };
     let (_, is_new) = ensure(api, wanted, "sessions", &sessions).await?;
+    confirm_home(api, wanted).await;
     if is_new {
         move_sessions(api, wanted.domain).await;
     }
@@ -94,6 +98,16 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<bool, String>
     let retained = StreamConfig { max_msgs_per_subject: 1, ..stream(RETAINED) };
     let (found, _) = ensure(api, wanted, "retained messages", &retained).await?;
     update_retained(api, found, &retained).await.map(|()| !is_new)
+}
+
+/// Notes the domain of the streams if it is the expected one. Mappings and imports can lead to
+/// another, which may change without this server's knowledge.
+async fn confirm_home(api: &Api, wanted: &Wanted<'_>) {
+    let Some(home) = wanted.home else { return };
+    let info = api.request::<Info>(kind::STREAM_INFO, "STREAM.INFO", &[SESSIONS.0], &()).await;
+    if let Some(info) = info.ok().filter(|info| info.domain == home) {
+        api.home.get_or_init(|| info.domain);
+    }
 }
 
 /// Creates a stream if it is missing. Returns its configuration and whether it was created.

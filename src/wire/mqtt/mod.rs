@@ -12,6 +12,7 @@
 //! disconnect.rs   a client's DISCONNECT
 //! answer.rs       the packets that only a server sends
 //! topic.rs        conversion between topics and subjects
+//! domain.rs       the JetStream domain that a stored message is meant for
 //! sparkplug.rs    Sparkplug B birth and death messages
 //! ```
 //!
@@ -21,6 +22,7 @@ mod ack;
 pub mod answer;
 pub mod connect;
 mod disconnect;
+pub mod domain;
 mod error;
 mod fields;
 pub mod packet;

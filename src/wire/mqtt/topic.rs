@@ -84,6 +84,11 @@ pub enum Carried<'a> {
 /// The prefixes under which a server passes on a message to the rest of the subject.
 const COPIES: [&str; 3] = ["$MQTT.msgs.", "$MQTT.rmsgs.", "$sparkplug.certificates."];
 
+/// Whether `subject` is that of a topic's copy, for subscribers anywhere.
+pub(super) fn is_copy(subject: &[u8]) -> bool {
+    COPIES.iter().any(|prefix| subject.starts_with(prefix.as_bytes()))
+}
+
 /// The patterns of the copies of messages to these ones.
 pub(crate) fn copies_of(patterns: &[String]) -> Vec<String> {
     const RETAINED_CERTIFICATES: &str = "$MQTT.rmsgs.$sparkplug.certificates.";

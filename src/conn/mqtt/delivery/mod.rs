@@ -19,8 +19,8 @@ pub(super) mod writer;
 
 use super::extras::Extras;
 use super::names::{
-    Delivered, MESSAGES, RELEASES, has_only_qos, is_from, published_qos, released,
-    released_message, was_retained,
+    Delivered, MESSAGES, RELEASES, has_only_qos, is_from, is_of_another_domain, published_qos,
+    released, released_message, was_retained,
 };
 use super::session::Session;
 use super::session::subs::Terms;
@@ -245,6 +245,10 @@ impl Delivery<'_> {
     }
 
     fn release(&mut self, consumer: &str, arrival: &Arrival<'_>) -> Sent {
+        let home = self.sessions.api.home.get();
+        if home.is_some_and(|home| is_of_another_domain(arrival.headers, home)) {
+            return None;
+        }
         let identifier = released(arrival.headers)?;
         let delivered = Delivered::read(arrival.reply, RELEASES.0, consumer)?;
         let message = released_message(arrival.headers).map(|(name, seq)| (name.into(), seq));

@@ -9,7 +9,7 @@ use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
 use crate::conn::mqtt::api::{Stored, Then};
-use crate::conn::mqtt::names::{RELEASE, release};
+use crate::conn::mqtt::names::{RELEASE, mark_home, release};
 use crate::conn::mqtt::session::table::Sessions;
 use crate::conn::mqtt::session::{Live, Session, State};
 use crate::wire::mqtt::{Ack, Connect, Malformed, Reason, Version, answer, kind};
@@ -323,12 +323,15 @@ impl Receiver {
                 } else if kind == kind::PUBACK || reason.is_error() {
                     outbox.acked(identifier, writer);
                 } else if let Some(source) = outbox.received(identifier, writer) {
-                    let (headers, ack) = match source {
+                    let (mut headers, ack) = match source {
                         Source::Consumer { key, ack } => {
                             (release(identifier, Some((&*key.0, key.1))), ack)
                         }
                         _ => (release(identifier, None), Box::default()),
                     };
+                    if let Some(home) = writer.api.home.get() {
+                        mark_home(&mut headers, home);
+                    }
                     // Ack the message to its consumer only once its PUBREL is stored.
                     let stored = Stored { client: self.clone(), then: Then::Acknowledge(ack) };
                     let to = format!("{RELEASE}{}", session.hash);

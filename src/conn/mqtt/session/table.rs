@@ -164,7 +164,9 @@ impl Sessions {
         let keeper: Weak<dyn Keeper> = Arc::<Self>::downgrade(&new) as _;
         account.set_keeper(keeper);
         let insists = mqtt.stream_replicas != 0;
-        let opened = new.start(&Wanted { replicas, insists, domain: &new.domain }).await;
+        let own = Some(&jetstream.domain).filter(|_| jetstream.enabled && domain.is_none());
+        let home = named.or(own).map(String::as_str);
+        let opened = new.start(&Wanted { replicas, insists, domain: &new.domain, home }).await;
         opened.inspect_err(|_| new.stop())?;
         let sweeper = new.clone();
         new.spawn(async move { sweeper.retained.sweep_markers(&sweeper.api).await });

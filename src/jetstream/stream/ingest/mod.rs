@@ -67,6 +67,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::held::Held;
 use crate::model::StreamConfig;
 use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
+use crate::wire::mqtt::domain::{self, Intake};
 use answers::AckFields;
 use check::{Checked, Origin, Refusal};
 use directives::Directives;
@@ -181,7 +182,10 @@ impl Service for Stream {
         let is_foreign = imported.is_some() || by.scope.from.is_leaf_link();
         let routed = self.as_routed(arrivals, is_foreign || !by.scope.relayed.is_empty());
         let arrivals = routed.as_deref().unwrap_or(arrivals);
+        let meant = self.name.starts_with("$MQTT_").then(|| self.as_meant(arrivals)).flatten();
+        let arrivals = meant.as_deref().unwrap_or(arrivals);
         match posts.trace() {
+            _ if arrivals.is_empty() => {}
             None => self.receive(arrivals, posts),
             Some(trace) => self.take_traced(arrivals, &trace, posts),
         }
@@ -216,6 +220,19 @@ impl Stream {
                 false => *one,
             };
         Some(arrivals.iter().map(routed).collect())
+    }
+
+    /// The messages for one of MQTT's streams as it takes them, if one is of another domain.
+    fn as_meant<'a>(&self, arrivals: &[Arrival<'a>]) -> Option<Vec<Arrival<'a>>> {
+        let options = self.ctx.options.load();
+        let intake = |one: &Arrival<'_>| domain::intake(one.to, one.reply, &options.domain);
+        let meant = |one: &Arrival<'a>| match intake(one) {
+            Intake::Own => Some(*one),
+            Intake::Silent => Some(Arrival { reply: b"", ..*one }),
+            Intake::Ignored => None,
+        };
+        let is_mixed = arrivals.iter().any(|one| intake(one) != Intake::Own);
+        is_mixed.then(|| arrivals.iter().filter_map(meant).collect())
     }
 
     /// Ingests messages, or queues them for the thread that is already ingesting.
