@@ -109,11 +109,12 @@ pub struct Permissions {
 pub const CALLOUT_SUBJECT: &str = "$SYS.REQ.USER.AUTH";
 
 impl Permissions {
-    /// The number of tokens in all lists.
+    /// The number of tokens in all lists. An entry has at least one for every 64 bytes.
     pub fn token_count(&self) -> usize {
         let sides = self.publish.iter().chain(&self.subscribe);
         let entries = sides.flat_map(|side| side.allow.iter().flatten().chain(&side.deny));
-        entries.map(|entry| crate::wire::subject::token_count(entry.as_bytes())).sum()
+        let tokens = |entry: &String| crate::wire::subject::token_count(entry.as_bytes());
+        entries.map(|entry| tokens(entry).max(entry.len() / 64)).sum()
     }
 
     /// Denies publishing to the auth callout subject, which is reserved for servers.

@@ -376,6 +376,10 @@ pub const MQTT_INDEX_SLACK: usize = 16 * 1024 * 1024;
 /// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further
 /// ones are read from their stream.
 pub const MQTT_UNRELEASED_MAX: usize = 4 * 1024 * 1024;
+
+/// The streams of an account that are searched for sessions of servers before 2.10. The account can
+/// forge the list, by a mapping.
+pub const MQTT_LISTED_STREAMS_MAX: usize = 262_144;
 /// Most unreleased messages of a client of MQTT 5: the server's "receive maximum".
 pub const MQTT_RECEIVE_MAX: u16 = 1024;
 /// Most topic aliases of an MQTT connection, in each direction.

@@ -30,8 +30,8 @@ use crate::base::{Mono, Rng, long_step};
 use crate::wire::line::{Arg, Unfit};
 use hashbrown::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 /// A parsed message, as offsets into the batch's input.
 #[derive(Clone, Copy, Debug)]
@@ -101,6 +101,17 @@ struct Run {
     marks: u32,
 }
 
+/// What the reader of a batch knows about congested routes and gateways.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Congestion {
+    /// The reader never waits for one.
+    Ignored,
+    /// There was none when the read began.
+    Absent,
+    /// There was one. The reader stops after the first operation that adds to its output.
+    Present,
+}
+
 /// The messages of one read, and their targets.
 #[derive(Debug)]
 pub struct Batch {
@@ -135,6 +146,7 @@ pub struct Batch {
     pub(super) overdue: bool,
     /// A subscriber so far behind that the publisher should wait for it briefly.
     behind: Option<Arc<Endpoint>>,
+    congestion: Congestion,
     /// Reformatted copies of messages whose input did not have the form of a `MSG`.
     side: Vec<u8>,
     /// `PONG`, `+OK` and `-ERR` for the publisher itself.
@@ -199,6 +211,7 @@ impl Batch {
             widest: 0,
             overdue: false,
             behind: None,
+            congestion: Congestion::Ignored,
             side: Vec::new(),
             control: Vec::new(),
             out: Output::with_capacity(2 * INPUT_PER_FLUSH),
@@ -217,6 +230,24 @@ impl Batch {
         self.overdue = false;
         // What a service published may have left one, which is none of the next reader's.
         self.behind = None;
+        self.congestion = Congestion::Ignored;
+    }
+
+    /// Begins a read of a client or leaf node. The batch [is full](Self::is_full) as soon as it
+    /// [is held up](Self::is_held_up), so that no later operation can skip the wait or add to it.
+    #[inline]
+    pub fn watch_congestion(&mut self, hub: &Hub) {
+        self.congestion = match hub.congested_link() {
+            Some(_) => Congestion::Present,
+            None => Congestion::Absent,
+        };
+    }
+
+    /// Whether the reader has added output to a congested route or gateway, and must wait for it.
+    #[inline]
+    pub fn is_held_up(&self) -> bool {
+        self.behind.as_ref().is_some_and(|link| link.is_congested())
+            && self.congestion != Congestion::Ignored
     }
 
     /// Where [`super::service::publish`] puts messages.
@@ -267,7 +298,7 @@ impl Batch {
     }
 
     fn check_time(&mut self, by: &Publisher<'_>) {
-        self.overdue = by.hub.env.clock().now() >= by.now.after(LONG_TURN_TIME);
+        self.overdue |= by.hub.env.clock().now() >= by.now.after(LONG_TURN_TIME);
     }
 
     /// Adds an admitted message.
@@ -307,14 +338,14 @@ impl Batch {
     /// next message and before any answer to what it sends next.
     pub fn change(&mut self, change: Change) {
         self.changes.push(change);
+        self.overdue |= self.congestion == Congestion::Present;
     }
 
     #[cold]
     fn apply_changes(&mut self, by: &Publisher<'_>) {
         by.scope.account.sublist.apply(&mut self.changes);
         // Changes of interest are output to other servers, which is never dropped.
-        let link = by.hub.congested_link.load().as_deref().and_then(Weak::upgrade);
-        if let Some(link) = link.filter(|link| link.is_congested()) {
+        if let Some(link) = by.hub.congested_link() {
             self.behind = Some(link);
         }
         self.changes.shrink_to(READ_SCRATCH / size_of::<Change>());
@@ -383,6 +414,9 @@ impl Batch {
                 self.run_subject.extend_from_slice(publication.subject);
             }
             self.widest = self.widest.max(result.targets.len());
+            if self.congestion == Congestion::Present {
+                self.overdue |= result.reaches_congested_link();
+            }
             self.results.push(result);
             self.sent_to.push(self.to_len);
             let result = self.results.len() as u32 - 1;
@@ -604,7 +638,7 @@ impl Batch {
         }
         self.round.end();
         self.account(by, out_msgs, out_bytes);
-        self.overdue = false;
+        self.overdue = self.is_held_up();
         // What services post is delivered without a look at the end of the turn.
         long_step::count(self.deliveries / 8);
         // Some operations deliver at once, so the number of deliveries does not end their turn.

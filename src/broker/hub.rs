@@ -17,7 +17,7 @@ use crate::wire::peer;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The environment of the broker, and the server's counters.
@@ -101,6 +101,12 @@ pub struct Traffic {
 }
 
 impl Hub {
+    /// The route or gateway that was last congested, if it still is.
+    #[inline]
+    pub(super) fn congested_link(&self) -> Option<Arc<Endpoint>> {
+        self.congested_link.load().as_deref()?.upgrade().filter(|link| link.is_congested())
+    }
+
     /// Creates the shared state of one server.
     pub fn new(env: Env, log: Logger, tasks: TaskScope) -> Self {
         Self {

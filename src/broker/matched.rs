@@ -32,6 +32,8 @@ pub struct Matched {
     plain: usize,
     /// Bytes of the subjects that importers see.
     renamed_bytes: usize,
+    /// What [`Matched::deliveries`] returns.
+    deliveries: usize,
     /// Whether the publisher may publish to this subject.
     pub verdict: Verdict,
     /// Whether the subject is literal and has no empty tokens, as pedantic clients require.
@@ -179,7 +181,7 @@ impl Matched {
         self.targets.clear();
         self.groups.clear();
         self.members.clear();
-        (self.plain, self.renamed_bytes) = (0, 0);
+        (self.plain, self.renamed_bytes, self.deliveries) = (0, 0, 0);
         self.verdict = Verdict::Allowed;
         self.valid = false;
         self.deliver_as = None;
@@ -233,10 +235,18 @@ impl Matched {
     }
 
     /// Most deliveries that one message causes. Members of queue groups count a little, since each
-    /// may be asked in vain.
+    /// may be asked in vain. So do the names that a line to another server has besides the input.
     #[inline]
     pub fn deliveries(&self) -> usize {
-        self.plain + self.groups.len() + self.members.len() / 16
+        self.deliveries
+    }
+
+    /// Whether a route or gateway that may get the message is congested.
+    #[cold]
+    pub(super) fn reaches_congested_link(&self) -> bool {
+        let all = self.targets.iter().chain(&self.members);
+        let links = all.filter(|target| target.subs[0].kind().is_shared());
+        links.filter_map(|target| target.endpoint.upgrade()).any(|link| link.is_congested())
     }
 
     /// Its memory, in subscriptions. Long subjects count as several.
@@ -266,6 +276,9 @@ fn distance(sub: &Subscription) -> (u8, u32) {
         }
     }
 }
+
+/// So many bytes of names in a line count as a delivery.
+const BYTES_PER_DELIVERY: usize = 64;
 
 /// Up to this many targets or queue groups, a scan finds one faster than a map.
 const SCAN_MAX: usize = 16;
@@ -392,7 +405,12 @@ impl<'a> Builder<'a> {
     pub(super) fn finish(self) {
         let falls_back = self.falls_back();
         let distance = |sub: &Subscription| (falls_back(sub), distance(sub));
-        for Gathered { mut members, .. } in self.groups {
+        // A mapping's subject, and the names of groups with members on other servers.
+        let mut line_bytes = self.subject.len();
+        for Gathered { name, mut members } in self.groups {
+            if members.iter().any(|(sub, _)| sub.kind().is_server()) {
+                line_bytes += name.len();
+            }
             let start = self.matched.members.len() as u32;
             let len = members.len() as u32;
             members.sort_by_cached_key(|(sub, _)| distance(sub));
@@ -407,6 +425,8 @@ impl<'a> Builder<'a> {
                 .members
                 .extend(members.into_iter().map(|(sub, import)| Target::new(&sub, import)));
         }
+        let Matched { plain, groups, members, deliveries, .. } = self.matched;
+        *deliveries = *plain + groups.len() + members.len() / 16 + line_bytes / BYTES_PER_DELIVERY;
     }
 
     fn find_group(&mut self, name: &[u8]) -> Option<usize> {

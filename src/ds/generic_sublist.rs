@@ -5,6 +5,7 @@
 //! deterministic order. Nothing recurses, because users control the number of tokens. Go:
 //! `server/gsl`.
 
+use crate::base::long_step;
 use crate::base::small_map::SmallMap;
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, Tokens, WILDCARD, tokens};
 use hashbrown::HashMap;
@@ -403,6 +404,9 @@ impl<T: Ord> GenericSublist<T> {
             let Some(token) = rest.next() else { continue };
             if let Some(node) = &level.full_wildcard {
                 f(node)?;
+            }
+            if level.wildcard.is_some() {
+                long_step::count(1);
             }
             for node in [level.wildcard.as_deref(), level.literals.get(token)].into_iter().flatten()
             {

@@ -90,6 +90,17 @@ pub struct ConsumerState {
     pub redelivered: BTreeMap<u64, u64>,
 }
 
+impl ConsumerState {
+    /// Forgets all that lies beyond a stream's last sequence.
+    pub fn clamp_to(&mut self, last_seq: u64) {
+        for pair in [&mut self.delivered, &mut self.ack_floor] {
+            pair.stream_seq = pair.stream_seq.min(last_seq);
+        }
+        self.pending.retain(|seq, _| *seq <= last_seq);
+        self.redelivered.retain(|seq, _| *seq <= last_seq);
+    }
+}
+
 /// A message that waits for an acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

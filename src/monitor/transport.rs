@@ -113,6 +113,12 @@ impl AsyncRead for Transport {
                 this.arm();
             }
             this.read = this.lines.encode(&buf.initialize_unfilled()[..n]).into();
+            // A client that never pauses must not outlast the deadline.
+            if this.read.is_empty()
+                && this.deadline.as_mut().is_some_and(|it| it.as_mut().poll(cx).is_ready())
+            {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
         }
         if !this.read.is_empty() {
             let n = this.read.len().min(buf.remaining());

@@ -13,6 +13,7 @@ use crate::ds::covers::Covers;
 use crate::model::Rate;
 use crate::wire::subject;
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,10 +170,9 @@ impl<'a> Sharings<'a> {
             at => subject::token_at(remote.as_bytes(), at) == importer.claims.subject.as_bytes(),
         };
         // One export must allow it alone, since exports may overlap.
-        exports.any(|export| {
-            names_importer(export)
-                && (!export.token_req || self.allows(exporter, importer, import, token))
-        })
+        // The token is checked against all exports, so once is enough.
+        let is_allowed = LazyCell::new(|| self.allows(exporter, importer, import, token));
+        exports.any(|export| names_importer(export) && (!export.token_req || *is_allowed))
     }
 
     fn allows(

@@ -301,6 +301,40 @@ fn a_cluster_refuses_a_consumer_whose_state_it_could_not_assign() {
 }
 
 #[test]
+fn a_restored_consumer_keeps_nothing_beyond_the_last_message() {
+    let mut state = ConsumerState::default();
+    (state.delivered.stream_seq, state.delivered.consumer_seq) = (1000, 1000);
+    state.pending = (1..=1000).map(|seq| (seq, Pending { sequence: seq, timestamp: 0 })).collect();
+    state.redelivered = (1..=1000).map(|seq| (seq, 1)).collect();
+    let config = json!({"Name": "c", "durable_name": "c", "ack_policy": "explicit"});
+    let meta = config.to_string();
+    let old = tar(&[
+        ("obs/c/meta.inf", meta.as_bytes()),
+        ("obs/c/meta.sum", KeyedHash::named("S/c").hex(meta.as_bytes()).as_bytes()),
+        ("obs/c/o.dat", &codec::encode(&state, 0)),
+        ("msgs/1.blk", &block(&[1, 2], "S", b"m")),
+    ]);
+    let mut writer = Writer::new(Vec::new());
+    for (entry, content) in [
+        document("state.json", &json!({"consumer_count": 1, "last_seq": 2})),
+        document("consumers/c", &json!({"config": config, "state": state})),
+        message(1, "S", "", b"m"),
+        message(2, "S", "", b"m"),
+        Part::default(),
+    ] {
+        writer.entry(&entry).unwrap();
+        writer.write(&content).unwrap();
+    }
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    for (user, archive) in [("a", old), ("b", packed(&writer.finish().unwrap()))] {
+        let mut client = servers[0].client(user);
+        assert_eq!(restore(&mut client, &archive)["state"]["messages"], 2);
+        let info = client.api_ok("CONSUMER.INFO.S.c", &Value::Null);
+        assert_eq!([&info["num_ack_pending"], &info["num_redelivered"]], [2, 2], "{user}");
+    }
+}
+
+#[test]
 fn an_index_that_names_a_future_record_is_not_believed() {
     let server = server();
     let mut a = server.client("a");

@@ -4,7 +4,7 @@ use crate::kit::jwt::{Key, claims_of, operator_of};
 use crate::kit::{Client, Server, eventually, free_port};
 use nats_server::auth::nkey::Kind;
 use nats_server::wire::s2;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::SystemTime;
@@ -102,6 +102,29 @@ fn many_exports_are_checked_in_time() {
     let export = |n| json!({"subject": format!("s.{n}"), "type": "stream"});
     let exports = json!((0..18_000).map(export).collect::<Vec<_>>());
     let fields = format!(r#""limits":{{"exports":-1}},"exports":{exports}"#);
+    let server = Server::start(&operator_of(&account, &fields));
+    assert!(log_in(&server, &account.issue("user", &Key::new(Kind::User).public, FREE)).is_some());
+}
+
+#[test]
+fn a_token_is_checked_once_for_all_exports_that_cover_its_import() {
+    let (account, key) = (Key::new(Kind::Account), Key::new(Kind::Account));
+    let subject = |stars: u32| {
+        Vec::from_iter((0..12).map(|at| if stars >> at & 1 == 1 { "*" } else { "a" })).join(".")
+    };
+    let export = |stars| json!({"subject": subject(stars), "type": "stream", "token_req": true});
+    let exports: Value =
+        (0..4096_u32).filter(|stars| stars.count_ones() == 6).map(export).collect();
+    let (own, all) = (&account.public, subject(0));
+    let nats = json!({"type": "activation", "version": 2, "kind": "stream", "subject": all, "issuer_account": own});
+    let expired = key.sign(json!({"sub": own, "exp": 1, "nats": nats}));
+    let import = json!({"type": "stream", "account": own, "subject": all, "token": expired});
+    let template = format!(r#""pub":{{"allow":{}}}"#, json!(vec!["a"; 50_000]));
+    let fields = format!(
+        r#""limits":{{"exports":-1,"imports":-1,"wildcards":true}},"exports":{exports},"imports":{},{}"#,
+        json!(vec![import; 300]),
+        scope(&key, &template)
+    );
     let server = Server::start(&operator_of(&account, &fields));
     assert!(log_in(&server, &account.issue("user", &Key::new(Kind::User).public, FREE)).is_some());
 }

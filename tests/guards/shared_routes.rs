@@ -1,6 +1,7 @@
 //! What one account makes a route's reader do neither closes that route nor stops others' groups.
 
 use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 #[test]
@@ -102,4 +103,43 @@ fn one_delivery_to_many_sources_stays_near_the_limit() {
     let stored =
         client.api_ok("STREAM.INFO.S", &Value::Null)["state"]["last_seq"].as_u64().unwrap();
     assert!(stored < 40, "{stored} copies");
+}
+
+#[test]
+fn no_publisher_skips_the_wait_for_a_congested_route() {
+    const CONGESTED: u64 = 256 << 20;
+    let servers = cluster(2, "write_deadline: 2m\nmax_pending: 64MB");
+    // These names make a line of 64 KB out of each message.
+    let mut members = servers[1].client("");
+    (0..16).for_each(|n| _ = members.subscribe(&format!("a {n}{}", "q".repeat(4000))));
+    let last = members.subscribe("last");
+    let mut first = servers[0].client("");
+    eventually("the interest is known", || {
+        first.publish("last", "", "", "");
+        members.drain(last).pop()
+    });
+    let mut bystander = servers[0].client("");
+    let own = bystander.subscribe("own");
+    bystander.flush();
+    servers[1].signal(Signal::STOP);
+    let pending = || {
+        let routes = servers[0].get("/routez")["routes"].take();
+        routes.as_array().unwrap().iter().filter_map(|route| route["pending_size"].as_u64()).max()
+    };
+    first.send("PUB a 0\r\n\r\n".repeat(8000));
+    eventually("the route is congested", || pending().filter(|bytes| *bytes > CONGESTED));
+    for (name, end) in [("again", "CONNECT {}"), ("leaving", "-ERR 'x'")] {
+        let mut client = Client::connect(servers[0].port, &json!({"name": name}));
+        client.send(format!("{}{end}\r\n", "PUB a 0\r\n\r\n".repeat(100)));
+        let published = eventually("the server has read the messages", || {
+            let all = servers[0].get("/connz?state=all")["connections"].take();
+            let own = all.as_array()?.iter().find(|one| one["name"] == name)?;
+            own["in_msgs"].as_u64().filter(|count| *count > 0)
+        });
+        assert_eq!(published, 1, "{name}");
+    }
+    assert!(pending() < Some(CONGESTED + (32 << 20)), "{:?}", pending());
+    // Messages that stay on this server pass.
+    (0..100).for_each(|_| bystander.publish("own", "", "", ""));
+    assert_eq!(bystander.drain(own).len(), 100);
 }

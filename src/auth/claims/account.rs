@@ -10,6 +10,7 @@ use crate::wire::json::Raw;
 use crate::wire::subject::subset_match;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Maps a public key (`*` for all) to a Unix second; JWTs issued for it until then are revoked.
@@ -329,9 +330,15 @@ impl Body for Account {
 impl Claims<Account> {
     /// The key, if it may sign users of the account. With `strict`, the account's own key may not.
     pub fn signing_key(&self, key: &str, strict: bool) -> Option<SigningKey> {
+        self.find_key(key, strict).map(Cow::into_owned)
+    }
+
+    /// Like [`Self::signing_key`], without copying a template, which may be large.
+    fn find_key(&self, key: &str, strict: bool) -> Option<Cow<'_, SigningKey>> {
         let own = !strict && key == self.subject;
-        let own = own.then(|| SigningKey { key: key.to_owned(), template: None });
-        own.or_else(|| self.body.signing_keys.iter().rfind(|known| known.key == key).cloned())
+        let own = own.then(|| Cow::Owned(SigningKey { key: key.to_owned(), template: None }));
+        let listed = || self.body.signing_keys.iter().rfind(|known| known.key == key);
+        own.or_else(|| listed().map(Cow::Borrowed))
     }
 
     /// Whether `token` allows `importer` this import: it is signed by this account, valid at the Unix
@@ -348,7 +355,7 @@ impl Claims<Account> {
         check::activation(token, import, importer, &mut issues);
         let by_account = token.body.issuer_account.is_empty()
             || token.body.issuer_account == self.subject
-                && self.signing_key(&token.issuer, strict).is_some();
+                && self.find_key(&token.issuer, strict).is_some();
         let expired = token.expires != 0 && token.expires <= now_s;
         // The import selects the export, since a token may cover more than one.
         let revoked = self.body.exports.iter().any(|export| {

@@ -259,6 +259,7 @@ impl Session {
     fn process(&mut self, data: &[u8], batch: &mut Batch) -> Done<Turn> {
         let now = self.who.hub.env.clock().now();
         self.need = 0;
+        batch.watch_congestion(&self.who.hub);
         let (used, turn) = self.operations(data, batch, now);
         batch.flush(&self.who.publisher(now), data);
         if std::mem::take(&mut self.state.active) {
@@ -352,7 +353,8 @@ impl Session {
             }
             if batch.is_full() {
                 batch.flush(&self.who.publisher(now), data);
-                if self.who.hub.env.clock().now() >= now.after(TURN_TIME) && !self.state.owes_ok {
+                let is_over = self.who.hub.env.clock().now() >= now.after(TURN_TIME);
+                if (is_over || batch.is_held_up()) && !self.state.owes_ok {
                     return (at, Some(Turn::Yield));
                 }
                 flushed = at;

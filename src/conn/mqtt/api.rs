@@ -583,7 +583,10 @@ impl Api {
         }
         let got: Got = self.request(kind::GET, "STREAM.MSG.GET", &[stream], &which).await?;
         let none = || "no message found".to_owned();
+        // An account can forge answers, by a mapping. Walks along a stream must end all the same.
+        let is_asked = |message: &Message| message.seq >= which.seq && message.seq < u64::MAX;
         got.message
+            .filter(is_asked)
             .ok_or_else(|| ApiError::Refused { code: ApiError::NO_MESSAGE, description: none() })
     }
 

@@ -3,6 +3,7 @@
 use super::api::{Api, ApiError, Get, Nothing, kind, unless};
 use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
 use crate::base::duration::GoDuration;
+use crate::base::limits::MQTT_LISTED_STREAMS_MAX;
 use crate::base::net::Net;
 use crate::config::options::Options;
 use crate::model::{
@@ -20,6 +21,8 @@ const MOVING_MAX: Duration = Duration::from_secs(10);
 const OLD_RETAINED: &str = "$MQTT.rmsgs";
 /// Old servers had a stream for each session.
 const OLD_SESSION: &str = "$MQTT_sess_";
+/// Their names end with a short hash.
+const OLD_NAME_MAX: usize = 64;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -251,8 +254,9 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
             api.request(kind::STREAM_NAMES, "STREAM.NAMES", &[], &From { offset }).await?;
         let streams = names.streams.unwrap_or_default();
         offset += streams.len();
-        let done = streams.is_empty() || offset >= names.total;
-        old.extend(streams.into_iter().filter(|name| name.starts_with(OLD_SESSION)));
+        let done = streams.is_empty() || offset >= names.total.min(MQTT_LISTED_STREAMS_MAX);
+        let is_old = |name: &String| name.starts_with(OLD_SESSION) && name.len() <= OLD_NAME_MAX;
+        old.extend(streams.into_iter().filter(is_old));
         if done {
             break;
         }

@@ -20,6 +20,7 @@ pub(super) mod reader;
 
 use super::context::Context;
 use crate::base::Mono;
+use crate::base::limits::REFUSED_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::text::quote;
 use crate::broker::{CloseReason, Endpoint};
@@ -195,12 +196,13 @@ impl Connection {
         let Some((observer, owner)) = self.ctx.observer().zip(self.endpoint.owner()) else {
             return;
         };
+        let cut = |text: &str| text[..text.floor_char_boundary(REFUSED_NAME_MAX)].to_owned();
         let server = ClientInfo {
             start: Some(Time::from_unix_ns(self.start_wall_ns)),
             host: self.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
             account: "N/A".to_owned(),
-            user: user.to_owned(),
-            name: name.to_owned(),
+            user: cut(user),
+            name: cut(name),
             ..owner.info()
         };
         observer.refused_server(server, &self.activity());

@@ -252,6 +252,9 @@ impl Read<'_> {
             pulse.throttle.clone()
         };
         let mut pause = None;
+        if self.source.from.is_leaf_link() {
+            self.batch.watch_congestion(&connection.ctx.hub);
+        }
         let max_line = connection.ctx.hub.peer_line_max();
         // No operation up to this length can break a limit.
         let short = rules.max_payload.map_or(max_line, |limit| limit.max.min(max_line));
@@ -293,8 +296,8 @@ impl Read<'_> {
             if is_full || self.at - flushed >= INPUT_PER_FLUSH {
                 self.flush();
                 flushed = self.at;
-                yields =
-                    is_full && connection.ctx.hub.env.clock().now() >= self.now.after(TURN_TIME);
+                yields = self.batch.is_held_up()
+                    || is_full && connection.ctx.hub.env.clock().now() >= self.now.after(TURN_TIME);
             }
         }
         self.flush();

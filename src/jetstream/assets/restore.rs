@@ -44,16 +44,27 @@ pub enum Failure {
     Taken(ApiError),
 }
 
+/// What restored consumers will add to a cluster's table of assignments.
+pub struct Unassigned {
+    /// Their configurations as JSON.
+    configs: Held,
+    /// Their states, and the rest of their assignments.
+    states: Held,
+}
+
+impl Unassigned {
+    pub fn of(account: &JsAccount) -> Self {
+        Self { configs: account.held.restored.hold(), states: account.held.restored_states.hold() }
+    }
+}
+
 /// Admits what the account could create and publish. The bytes count as used while they arrive.
 struct RestoreAdmission<'a> {
     account: &'a JsAccount,
     config: &'a StreamConfig,
     reserved: i64,
     consumers: Vec<(String, Arc<ConsumerConfig>)>,
-    /// In a cluster, the size of their configurations as JSON.
-    configs: &'a mut Held,
-    /// What they add to the table of assignments besides that.
-    other_bytes: i64,
+    unassigned: &'a mut Unassigned,
     overhead: Held,
 }
 
@@ -111,15 +122,15 @@ impl RestoreAdmission<'_> {
             let max = MAX_RESTORED_CONSUMER_BYTES;
             return Err(format!("its state exceeds {max} bytes, the most that a cluster restores"));
         }
-        let configs = self.configs.grow(json::compact(config).len());
+        let configs = self.unassigned.configs.grow(json::compact(config).len());
         if configs > MAX_RESTORED_CONFIG_BYTES {
             return Err(format!(
                 "the consumers' configurations in the account's running restores exceed \
                  {MAX_RESTORED_CONFIG_BYTES} bytes in all"
             ));
         }
-        self.other_bytes += table_size::of_restored(state);
-        let bytes = configs as i64 + self.other_bytes;
+        let states = self.unassigned.states.grow(table_size::of_restored(state) as usize);
+        let bytes = (configs + states) as i64;
         node.table().check_room(&self.account.account.name, bytes).map_err(|e| e.to_string())
     }
 }
@@ -139,7 +150,7 @@ impl Drop for RestoreAdmission<'_> {
 }
 
 /// Creates a stream from a validated configuration and an archive's messages and consumers.
-/// In a cluster, keep `configs` until those are assigned. Blocks.
+/// In a cluster, keep `unassigned` until those are assigned. Blocks.
 ///
 /// # Errors
 /// If the archive is refused. Nothing of it is kept then.
@@ -147,7 +158,7 @@ pub fn restore_stream(
     account: &Arc<JsAccount>,
     config: &StreamConfig,
     created: Time,
-    configs: &mut Held,
+    unassigned: &mut Unassigned,
     input: impl Read,
 ) -> Result<Arc<Stream>, Failure> {
     let ctx = &account.ctx;
@@ -165,8 +176,7 @@ pub fn restore_stream(
         config,
         reserved: 0,
         consumers: Vec::new(),
-        configs,
-        other_bytes: 0,
+        unassigned,
         overhead: account.held.archives.hold(),
     };
     restore::restore(place, &info, &mut admission, now_ns, input).map_err(|e| {

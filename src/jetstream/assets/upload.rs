@@ -3,7 +3,7 @@
 //! Each chunk is answered once it has been read, which paces the client. The empty last chunk gets
 //! the response of a stream creation.
 
-use super::restore::{Failure, restore_stream};
+use super::restore::{Failure, Unassigned, restore_stream};
 use crate::base::json;
 use crate::base::limits::TRANSFER_BYTES_MAX;
 use crate::base::lock::{Mutex, Rank};
@@ -11,7 +11,6 @@ use crate::base::pipe::Input;
 use crate::base::tasks::OwnThread;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
-use crate::jetstream::common::held::Held;
 use crate::jetstream::common::response::{Answer, envelope};
 use crate::jetstream::common::subscription::ScopedSubscription;
 use crate::jetstream::errors::{self, ApiError};
@@ -158,7 +157,7 @@ pub(in crate::jetstream) struct Ended {
     upload: Upload,
     permit: Permit,
     /// Counts the stream's consumers until the table of assignments does.
-    configs: Option<Held>,
+    unassigned: Option<Unassigned>,
 }
 
 impl Restore {
@@ -171,17 +170,17 @@ impl Restore {
         let clock = ctx.hub.env.clock();
         let (start, begun) = (Time::from_unix_ns(ctx.now_ns()), clock.now());
         let mut reader = thread.consume(&ctx.hub.env, move |read| {
-            let mut configs = owner.held.restored.hold();
+            let mut unassigned = Unassigned::of(&owner);
             let input = ChunkReader::new(read);
-            let restored = restore_stream(&owner, &config, created, &mut configs, input);
-            let configs = restored.is_ok().then_some(configs);
-            (restored, configs)
+            let restored = restore_stream(&owner, &config, created, &mut unassigned, input);
+            let unassigned = restored.is_ok().then_some(unassigned);
+            (restored, unassigned)
         });
         while reader.wants_more().await {
             reader.give(upload.read().await);
         }
         let panicked = || (Err(Failure::Recover("the restore panicked".to_owned())), None);
-        let (restored, configs) = reader.finish().await.unwrap_or_else(panicked);
+        let (restored, unassigned) = reader.finish().await.unwrap_or_else(panicked);
         // Accept the chunks after the archive's end, so that the client can finish.
         while let Ok(Some(_)) = upload.read().await {}
         let (end, bytes, name) = (Time::from_unix_ns(ctx.now_ns()), upload.bytes, &upload.label);
@@ -204,7 +203,7 @@ impl Restore {
                 Err(refusal(e, storage))
             }
         };
-        Ended { stream: restored.ok(), answer, upload, permit, configs }
+        Ended { stream: restored.ok(), answer, upload, permit, unassigned }
     }
 }
 
@@ -212,7 +211,7 @@ impl Ended {
     /// Responds to the last chunk.
     pub fn respond(self) {
         // The client may ask for its next stream as soon as it has the response.
-        drop((self.permit, self.configs));
+        drop((self.permit, self.unassigned));
         if let Some(reply) = &self.upload.last {
             self.upload.reply(reply, &envelope("stream_create", self.answer));
         }

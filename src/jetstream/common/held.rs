@@ -20,6 +20,8 @@ pub struct HeldMemory {
     pub ids: Arc<Tally>,
     /// Configurations of restored consumers that a cluster has yet to assign.
     pub restored: Arc<Tally>,
+    /// What their states will add to the table of assignments.
+    pub restored_states: Arc<Tally>,
     /// Consumers, indexes and gaps of the archives that are being restored.
     pub archives: Arc<Tally>,
     /// Messages that reached a source before its origin's answer.

@@ -251,7 +251,8 @@ pub fn check_filter_tokens(before: usize, after: usize) -> Result<(), ApiError> 
 }
 
 /// Whether a filter is too long to be matched against many subjects. A literal one is only looked
-/// up.
+/// up, and may be as long as a stored subject.
 pub fn is_long_pattern(filter: &[u8]) -> bool {
     filter.len() > MAX_CONFIG_SUBJECT && crate::wire::subject::has_wildcard(filter)
+        || filter.len() > usize::from(u16::MAX)
 }

@@ -75,6 +75,8 @@ pub fn filter_tokens<'a>(consumers: impl IntoIterator<Item = &'a Arc<ConsumerAss
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSize {
     accounts: BTreeMap<String, i64>,
+    /// Restores on several servers can take an account beyond its limit. That excess is left out
+    /// here, so that it takes no room from others.
     total: i64,
     /// The [`filter_tokens`] of each account that has any.
     tokens: BTreeMap<String, i64>,
@@ -89,10 +91,16 @@ fn add_to(sums: &mut BTreeMap<String, i64>, account: &str, growth: i64) {
 }
 
 impl TableSize {
+    fn of(&self, account: &str) -> i64 {
+        self.accounts.get(account).copied().unwrap_or(0)
+    }
+
     /// Counts `growth` more bytes for an account.
     pub fn add(&mut self, account: &str, growth: i64) {
-        self.total += growth;
+        let counted = |size: &Self| size.of(account).min(MAX_ACCOUNT_ASSIGNMENT_BYTES);
+        self.total -= counted(self);
         add_to(&mut self.accounts, account, growth);
+        self.total += counted(self);
     }
 
     /// Counts `growth` more tokens of filters for an account.
@@ -108,7 +116,7 @@ impl TableSize {
 
     /// Checks that an account has room for `growth` more bytes.
     pub fn check(&self, account: &str, growth: i64) -> Result<(), ApiError> {
-        let own = self.accounts.get(account).copied().unwrap_or(0);
+        let own = self.of(account);
         let (scope, max) = match growth {
             ..=0 => return Ok(()),
             _ if own + growth > MAX_ACCOUNT_ASSIGNMENT_BYTES => {
@@ -128,6 +136,15 @@ impl TableSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_exceeds_the_limit_of_an_account_takes_no_room_from_others() {
+        let mut size = TableSize::default();
+        size.add("A", 2 * MAX_ASSIGNMENT_BYTES);
+        assert!(size.check("A", 1).is_err() && size.check("B", 1).is_ok());
+        size.add("A", -2 * MAX_ASSIGNMENT_BYTES);
+        assert_eq!(size, TableSize::default());
+    }
 
     #[test]
     fn the_request_in_an_assignment_counts() {

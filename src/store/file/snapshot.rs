@@ -164,12 +164,7 @@ pub(in crate::store) fn archive(
 /// A copy of the consumer with its state clamped to `last_seq`.
 fn bounded(consumer: &Consumer, last_seq: u64) -> Consumer {
     let mut consumer = consumer.clone();
-    let state = &mut consumer.state;
-    for pair in [&mut state.delivered, &mut state.ack_floor] {
-        pair.stream_seq = pair.stream_seq.min(last_seq);
-    }
-    state.pending.retain(|seq, _| *seq <= last_seq);
-    state.redelivered.retain(|seq, _| *seq <= last_seq);
+    consumer.state.clamp_to(last_seq);
     consumer
 }
 

@@ -206,3 +206,16 @@ fn retained_messages_are_found_after_their_consumer_was_deleted() {
         assert_eq!(reader.message(), [topic, "kept"]);
     }
 }
+
+#[test]
+fn a_forged_list_of_streams_ends() {
+    let mapping = "mappings { '$JS.API.STREAM.NAMES': '$JS.API.CONSUMER.MSG.NEXT.S.C' }";
+    let broker = Broker::start(&format!("{USERS}\n{mapping}"));
+    let mut nats = broker.client("all");
+    nats.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    let page = json!({"total": 1_u64 << 53, "streams": vec!["$MQTT_sess_"; 50_000]});
+    nats.request("S", "", page.to_string());
+    let config = json!({"durable_name": "C", "ack_policy": "explicit", "ack_wait": 1_000_000});
+    nats.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
+    broker.device("first", "all").ping();
+}

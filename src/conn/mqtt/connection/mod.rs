@@ -393,6 +393,7 @@ impl Connection {
     /// Processes the packets in `data` and delivers their messages. Also returns the bytes used.
     fn process(&mut self, data: &[u8], batch: &mut Batch) -> (usize, Option<Turn>) {
         let now = self.inner.who.hub.env.clock().now();
+        batch.watch_congestion(&self.inner.who.hub);
         let (mut used, mut outlet, mut acks) =
             (0, Outlet { batch, messages: Vec::new(), now }, Vec::new());
         let mut done = self.packets(data, &mut used, &mut outlet, &mut acks);
@@ -482,6 +483,9 @@ impl Connection {
             if outlet.batch.is_full() || outlet.messages.len() >= INPUT_PER_FLUSH {
                 outlet.batch.flush(&self.inner.who.publisher(outlet.now), &outlet.messages);
                 outlet.messages.clear();
+                if outlet.batch.is_held_up() {
+                    return Ok(Some(Turn::Yield));
+                }
                 until_look = 0;
             }
         }

@@ -5,7 +5,8 @@
 //! keys from the first byte, and renames it when everything is verified and on disk. The archive is
 //! untrusted: names are matched against known ones instead of being joined to paths, and declared
 //! sizes are enforced. Any damaged, truncated, out-of-order or duplicate entry fails the restore.
-//! Everything is checked and counted as it arrives ([`Admission`]).
+//! Everything is checked and counted as it arrives ([`Admission`]). Consumers keep nothing beyond the
+//! last message: a replica would hold that in memory, and wait for the messages.
 //!
 //! The caller provides the configuration. Opening the stream enforces its limits, as after any
 //! change of the configuration.
@@ -173,7 +174,7 @@ pub fn restore(
     if is_archive {
         entries(place, info, meter, now_ns, archive::Reader::new(input))
     } else {
-        tar_files::restore(place, info, meter, tar::Reader::new(input), |rest| {
+        tar_files::restore(place, info, meter, now_ns, tar::Reader::new(input), |rest| {
             // The archive is complete, whatever happens to the input after its end.
             let _ = io::copy(&mut rest.into_inner().1.into_inner(), &mut io::sink());
         })
@@ -227,13 +228,14 @@ fn entries<R: BufRead>(
     for _ in 0..state.consumer_count {
         let entry = archive.next_entry()?.ok_or(RestoreError::Truncated)?;
         let content = document(&mut archive, &entry, meter)?;
-        let (config, state) = consumer(&text(&entry.name), &content, meter)?;
+        let (config, mut position) = consumer(&text(&entry.name), &content, meter)?;
         let mut info = FileConsumerInfo { created: Time::from_unix_ns(now_ns), ..config };
         if consumers.contains_key(&info.name) {
             return Err(RestoreError::Twice(info.name));
         }
-        meter.check_consumer(&mut info, &state)?;
-        builder.add_consumer(&info, Some(&codec::encode(&state, now_ns)))?;
+        meter.check_consumer(&mut info, &position)?;
+        position.clamp_to(state.last_seq);
+        builder.add_consumer(&info, Some(&codec::encode(&position, now_ns)))?;
         consumers.insert(info.name.clone(), info);
     }
     messages(&mut archive, &mut builder, info, meter, now_ns, &state)?;

@@ -105,6 +105,7 @@ pub(super) fn restore<R: Read>(
     place: Place<'_>,
     info: &FileStreamInfo,
     meter: &mut Meter<'_>,
+    now_ns: i64,
     mut tar: tar::Reader<R>,
     drain: impl FnOnce(R),
 ) -> Result<Restored, RestoreError> {
@@ -142,7 +143,7 @@ pub(super) fn restore<R: Read>(
         Builder::for_restore(Place { fs, dir, keys, entropy: &mut other }, &info, "received")?;
     let mut consumers: BTreeMap<String, ConsumerFiles> = BTreeMap::new();
     let (mut seen, mut stretches) = (BTreeSet::new(), BTreeSet::new());
-    let mut restored = Restored { created, consumers: Vec::new() };
+    let mut admitted = Vec::new();
     // The bytes in `consumers`, the records in all blocks, and the messages that the index claims.
     let (mut waiting, mut records, mut indexed) = (0, 0, 0);
     while let Some(entry) = tar.next_entry()? {
@@ -195,13 +196,7 @@ pub(super) fn restore<R: Read>(
                     && let Some((consumer, files)) = consumers.remove_entry(consumer)
                 {
                     waiting -= files.len();
-                    restored.consumers.push(add_consumer(
-                        &mut builder,
-                        meter,
-                        &name,
-                        consumer,
-                        files,
-                    )?);
+                    admitted.push(admit_consumer(meter, &name, consumer, files)?);
                 }
             }
             FileName::Derived => {}
@@ -212,7 +207,7 @@ pub(super) fn restore<R: Read>(
         }
     }
     for (consumer, files) in consumers {
-        restored.consumers.push(add_consumer(&mut builder, meter, &name, consumer, files)?);
+        admitted.push(admit_consumer(meter, &name, consumer, files)?);
     }
     if indexed > records + INDEX_LEAD_MAX {
         return Err(RestoreError::Truncated);
@@ -222,8 +217,10 @@ pub(super) fn restore<R: Read>(
     let found = verify(staged.aside(), fs, keys, &name)?;
     copy(&found, fs, keys, &mut builder, meter)?;
     drop(staged);
+    let add = |consumer| add_consumer(&mut builder, consumer, now_ns);
+    let consumers = admitted.into_iter().map(add).collect::<Result<_, _>>()?;
     builder.finish()?;
-    Ok(restored)
+    Ok(Restored { created, consumers })
 }
 
 /// Checks and counts the records of a block; returns their number. `stretches` are those with
@@ -318,13 +315,41 @@ fn check_sum(content: &[u8], sum: &[u8], hashed: &str, file: &str) -> Result<(),
     if matches { Ok(()) } else { Err(RestoreError::Checksum(file.to_owned())) }
 }
 
+/// A consumer that waits for the stream's last sequence.
+struct Admitted {
+    info: FileConsumerInfo,
+    /// Its file, which takes less memory than the decoded state.
+    state: Option<Vec<u8>>,
+}
+
+fn decode_state(name: &str, file: &[u8]) -> Result<ConsumerState, RestoreError> {
+    let path = || format!("{}/{name}/{}", layout::CONSUMERS, layout::CONSUMER_STATE);
+    codec::decode_file(file).map_err(|e| RestoreError::State(path(), e))
+}
+
 fn add_consumer(
     builder: &mut Builder<'_>,
+    Admitted { info, state: mut file }: Admitted,
+    now_ns: i64,
+) -> Result<FileConsumerInfo, RestoreError> {
+    if let Some(file) = &mut file {
+        let state = decode_state(&info.name, file)?;
+        let mut clamped = state.clone();
+        clamped.clamp_to(builder.last_seq());
+        if clamped != state {
+            *file = codec::encode(&clamped, now_ns);
+        }
+    }
+    builder.add_consumer(&info, file.as_deref())?;
+    Ok(info)
+}
+
+fn admit_consumer(
     meter: &mut Meter<'_>,
     stream: &str,
     name: String,
     files: ConsumerFiles,
-) -> Result<FileConsumerInfo, RestoreError> {
+) -> Result<Admitted, RestoreError> {
     let path = |file: &str| format!("{}/{name}/{file}", layout::CONSUMERS);
     let missing = |file| unexpected(file, &format!("{}/{name}", layout::CONSUMERS));
     let meta = files.meta.ok_or_else(|| missing(layout::META))?;
@@ -333,10 +358,8 @@ fn add_consumer(
     meter.add_config(&path(layout::META), &meta)?;
     let info =
         FileConsumerInfo::decode(&meta).map_err(|e| RestoreError::Json(path(layout::META), e))?;
-    let state = files.state.as_deref().map_or(Ok(ConsumerState::default()), codec::decode_file);
-    let state = state.map_err(|e| RestoreError::State(path(layout::CONSUMER_STATE), e))?;
+    let state = files.state.as_deref().map(|file| decode_state(&name, file)).transpose()?;
     let mut info = FileConsumerInfo { name, ..info };
-    meter.check_consumer(&mut info, &state)?;
-    builder.add_consumer(&info, files.state.as_deref())?;
-    Ok(info)
+    meter.check_consumer(&mut info, &state.unwrap_or_default())?;
+    Ok(Admitted { info, state: files.state })
 }
