@@ -31,6 +31,7 @@ mod deliveries;
 
 mod descriptors;
 
+mod doubts;
 mod exports;
 
 mod fairness;

@@ -72,8 +72,11 @@ impl Assets {
         self.history.get() == Some(&saved.history)
     }
 
-    /// Saves an asset's identity in its folder and in that of its log, where they exist. Blocks.
-    pub(super) fn save_identity(&self, dir: &Path, identity: Identity) {
+    /// Saves an asset's identity in its folder and in that of its log, where they exist.
+    /// `created` is the time in its `meta.inf`. Blocks.
+    pub(super) fn save_identity(&self, dir: &Path, identity: Identity, created: i64) {
+        // Without its identity, an older folder would be taken for a predecessor's.
+        let is_durable = self.ctx.options.load().sync_always || created < identity.created;
         let log = (!identity.group.is_empty()).then(|| Group::dir(&self.ctx, &identity.group));
         let history = self.history.get().cloned().unwrap_or_default();
         let content = json::compact(&SavedIdentity { identity, history });
@@ -82,7 +85,7 @@ impl Assets {
         // A meta log that is always synced keeps its history.
         // A torn file must not replace an identity either: the folder would pass for any successor's.
         let has_one = |path: &Path| fs.metadata(path).is_ok();
-        let write = |path: &Path| match self.ctx.options.load().sync_always || has_one(path) {
+        let write = |path: &Path| match is_durable || has_one(path) {
             true => fs.replace(path, &content, MODE),
             false => fs.write(path, &content, MODE),
         };

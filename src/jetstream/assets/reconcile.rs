@@ -281,8 +281,9 @@ impl Assets {
                 self.update_stream(account, &stream, assignment)?;
             }
         }
-        if account.stream(name).is_ok() {
-            self.save_identity(&account.dir().join(name), assignment.identity());
+        if let Ok(stream) = account.stream(name) {
+            let dir = account.dir().join(name);
+            self.save_identity(&dir, assignment.identity(), stream.created.unix_ns());
         }
         self.migrations.watch(&account.account.name, name, "");
         Ok(())
@@ -478,7 +479,10 @@ impl Assets {
             let is_other = match consumer.replica() {
                 Some(replica) => !replica.assignment().identity().is_same(&own),
                 None if created == own.created => false,
-                None => has_other_files().unwrap_or(before.is_some() && created < own.created),
+                None => has_other_files().unwrap_or_else(|| {
+                    (before.is_some() || self.node.meta.lock().was_doubtful)
+                        && created < own.created
+                }),
             };
             if is_other || !is_member {
                 leave_consumer_group(&consumer);
@@ -518,7 +522,7 @@ impl Assets {
             consumer.join(&self.node, assignment, is_new).map_err(errors::consumer_create)?;
         }
         if let Some(dir) = &dir {
-            self.save_identity(dir, own);
+            self.save_identity(dir, own, consumer.created.unix_ns());
         }
         self.migrations.watch(assignment.account(), &stream.name, name);
         Ok(())

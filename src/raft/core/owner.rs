@@ -128,7 +128,8 @@ impl Core {
 
     /// Whether the log keeps up with the leader's.
     fn is_log_current(&self, now: Mono) -> bool {
-        if self.commit == 0 || self.diverged || self.forgot_term() {
+        // While a member is in doubt, the group cannot bear the loss of another one.
+        if self.commit == 0 || self.diverged || self.doubtful {
             return false;
         }
         let hears = match self.leader {

@@ -1,0 +1,88 @@
+//! A server whose logs may lack entries, as after a power cut, passes nothing off as sound.
+
+use crate::kit::{JETSTREAM, Server, cluster, eventually};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::fs;
+use std::io::Write;
+use std::path::PathBuf;
+
+fn kill(server: &mut Server) {
+    server.signal(Signal::KILL);
+    eventually("the server has ended", || (!server.is_running()).then_some(()));
+}
+
+/// The folder of the log whose name begins with `prefix`.
+fn log_folder(server: &Server, prefix: &str) -> PathBuf {
+    let logs = fs::read_dir(server.store().join("jetstream/$SYS/_js_")).unwrap();
+    let mut logs = logs.map(|entry| entry.unwrap());
+    logs.find(|log| log.file_name().to_string_lossy().starts_with(prefix)).unwrap().path()
+}
+
+/// Leaves the beginning of a record at the end of a log.
+fn tear(server: &Server, prefix: &str) {
+    let block = log_folder(server, prefix).join("msgs/1.blk");
+    let start = fs::read(&block).unwrap()[..30].to_vec();
+    fs::OpenOptions::new().append(true).open(block).unwrap().write_all(&start).unwrap();
+}
+
+fn await_last_seq(server: &Server, seq: u64) {
+    eventually("the replica has its messages", || {
+        let stream = &server.get("/jsz?streams=1")["account_details"][0]["stream_detail"][0];
+        (stream["state"]["last_seq"] == seq).then_some(())
+    });
+}
+
+fn await_health(server: &Server, query: &str) {
+    eventually("the server is healthy", || {
+        (server.get(&format!("/healthz{query}"))["status"] == "ok").then_some(())
+    });
+}
+
+/// Three servers with five messages in the stream `S`.
+fn five_messages() -> Vec<Server> {
+    let servers = cluster(3, JETSTREAM);
+    let mut client = servers[0].client("");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3}));
+    (0..5).for_each(|_| drop(client.request("S", "", "old")));
+    servers.iter().for_each(|server| await_last_seq(server, 5));
+    servers
+}
+
+#[test]
+fn a_replica_is_unhealthy_while_its_vote_does_not_count() {
+    let mut servers = five_messages();
+    servers.iter_mut().for_each(kill);
+    tear(&servers[0], "S-R3F");
+    servers[..2].iter_mut().for_each(Server::run);
+    // The other replica has no leader either, but nothing is wrong with it.
+    await_health(&servers[1], "");
+    await_last_seq(&servers[0], 5);
+    await_health(&servers[0], "?js-meta-only=true");
+    assert_ne!(servers[0].get("/healthz")["status"], "ok");
+    servers[2].run();
+    await_health(&servers[0], "");
+}
+
+#[test]
+fn a_folder_that_has_lost_its_identity_does_not_pass_for_its_successor() {
+    let mut servers = five_messages();
+    let stream = servers[0].client("").api_ok("STREAM.INFO.S", &Value::Null);
+    let leaders = [&stream["cluster"]["leader"], &servers[0].get("/jsz")["meta_cluster"]["leader"]];
+    let follower = ["n1", "n2", "n3"].iter().position(|name| leaders.iter().all(|it| *it != name));
+    servers.swap(2, follower.unwrap());
+    kill(&mut servers[2]);
+    tear(&servers[2], "_meta_");
+    fs::remove_file(servers[2].store().join("jetstream/$G/streams/S/identity.idx")).unwrap();
+    let mut client = servers[0].client("");
+    client.api_ok("STREAM.DELETE.S", &Value::Null);
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3}));
+    client.request("S", "", "new");
+    // A stop writes a snapshot, which hides the deletion.
+    servers[..2].iter_mut().for_each(Server::stop);
+    servers[..2].iter_mut().for_each(Server::run);
+    await_health(&servers[0], "");
+    servers[2].run();
+    await_last_seq(&servers[2], 1);
+    await_health(&servers[2], "");
+}
