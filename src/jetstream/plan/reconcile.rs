@@ -224,11 +224,17 @@ impl Planner {
         for_each_stream(table, |table, known| {
             let stream = &*known.stream;
             let gone = without(&stream.group.involved(), members);
+            // A meta leader may have lost its lead between a stream's entry and its consumers'.
+            let is_stranded = |consumer: &Arc<ConsumerAssignment>| {
+                consumer.group.peers.iter().any(|peer| !members.contains(peer))
+            };
+            let remaps =
+                || stream.group.desired.is_some() || known.consumers.values().any(is_stranded);
             if stream.awaits_archive() {
                 Vec::new()
             } else if !gone.is_empty() || stream.group.target().0.len() < stream.replicas() {
                 self.refill(table, known, &gone, Departure::Removed)
-            } else if stream.group.desired.is_some() && !stream.group.is_scaling_down() {
+            } else if !stream.group.is_scaling_down() && remaps() {
                 self.remap_consumers(known, stream)
             } else {
                 Vec::new()

@@ -110,7 +110,9 @@ impl Stream {
 
     /// Encodes the response to the request that created the stream, or repeated that.
     pub fn create_response(&self, did_create: bool) -> Vec<u8> {
-        json::compact(&Created { info: self.info(), did_create })
+        // As upstream, this response does not name the domain.
+        let info = StreamInfo { domain: String::new(), ..self.info() };
+        json::compact(&Created { info, did_create })
     }
 
     /// Responds to the request behind an assignment. `is_new` means that it has created the
