@@ -112,8 +112,17 @@ pub const PEER_LINE_FACTOR: usize = 16;
 /// headers to messages of legal size.
 pub const ADDED_HEADERS_MAX: usize = 64 * 1024;
 /// Another server may have this many times `max_pending` unwritten, and at least as many times
-/// [`MAX_PENDING`]. Beyond that a leaf connection is closed; for a route or gateway, publishers wait.
+/// [`MAX_PENDING`]. Beyond that a leaf connection is closed. A route or gateway is *congested*:
+/// its publishers wait.
 pub const PEER_PENDING_FACTOR: usize = 4;
+/// With this many times as much, a route or gateway *overflows*: it drops accounts' messages.
+pub const LINK_OVERFLOWS: usize = 2;
+/// With this many times as much, it is *jammed*: whoever changes subscriptions waits. No account's
+/// messages reach this mark, so they hold up nobody else's subscriptions.
+pub const LINK_JAMS: usize = 3;
+/// With this many times as much, it is closed. That bounds what can neither wait nor be dropped,
+/// such as replication to a server that does not keep up.
+pub const LINK_CLOSES: usize = 4;
 /// Memory for the requests from other accounts that one account's services have yet to answer,
 /// bytes. Beyond it, the oldest requests of the accounts that have the most are forgotten.
 pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;

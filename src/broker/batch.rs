@@ -186,6 +186,12 @@ impl Publisher<'_> {
     pub fn connection(&self) -> Option<&Arc<Endpoint>> {
         (!self.posted).then_some(self.endpoint)
     }
+
+    /// Whether the messages are the server's own, such as those of Raft, which limits them itself.
+    /// Answers from a gateway are only matched as such.
+    fn is_server_itself(&self) -> bool {
+        self.scope.from == Kind::Internal && !self.endpoint.kind.is_shared()
+    }
 }
 
 impl Batch {
@@ -345,7 +351,7 @@ impl Batch {
     fn apply_changes(&mut self, by: &Publisher<'_>) {
         by.scope.account.sublist.apply(&mut self.changes);
         // Changes of interest are output to other servers, which is never dropped.
-        if let Some(link) = by.hub.congested_link() {
+        if let Some(link) = by.hub.jammed_link() {
             self.behind = Some(link);
         }
         self.changes.shrink_to(READ_SCRATCH / size_of::<Change>());
@@ -571,6 +577,7 @@ impl Batch {
         if let Some(poster) = self.poster.take() {
             self.deliver_posts(by.hub, &poster, by.endpoint, by.now);
             self.check_time(by);
+            self.overdue |= self.is_held_up();
         }
     }
 
@@ -738,7 +745,11 @@ impl Batch {
             return (taken.len() as u64 - lost, bytes as u64, sent);
         }
         self.out.clear();
-        if target.endpoint.kind.is_server() {
+        if !by.is_server_itself() && by.hub.drops_on(&target.endpoint, by.scope.account) {
+            let control: Vec<_> =
+                target.notes.iter().filter(|note| note.result == CONTROL).copied().collect();
+            delivery.send_to_server(&mut self.out, &control, &self.control);
+        } else if target.endpoint.kind.is_server() {
             delivery.send_to_server(&mut self.out, &target.notes, &self.control);
         } else {
             let skips_messages = target.endpoint.skips_messages();

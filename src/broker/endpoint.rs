@@ -424,6 +424,11 @@ impl Endpoint {
         self.out.skips_messages()
     }
 
+    /// Whether the connection closes or must be reviewed, which ends any wait of its reader.
+    pub fn wants_reader(&self) -> bool {
+        self.closing().is_some() || self.flags() & flag::REVIEW != 0
+    }
+
     /// Whether this is a route or gateway with so much unwritten output that publishers must wait.
     pub fn is_congested(&self) -> bool {
         self.kind.is_shared() && self.out.is_congested()

@@ -1,5 +1,6 @@
 //! State shared by all endpoints of a server.
 
+use super::account::Account;
 use super::endpoint::Endpoint;
 use super::hash::Seed;
 use super::kind::ByKind;
@@ -105,6 +106,21 @@ impl Hub {
     #[inline]
     pub(super) fn congested_link(&self) -> Option<Arc<Endpoint>> {
         self.congested_link.load().as_deref()?.upgrade().filter(|link| link.is_congested())
+    }
+
+    /// The same, if it has no room for changes of subscriptions either.
+    pub fn jammed_link(&self) -> Option<Arc<Endpoint>> {
+        self.congested_link().filter(|link| link.out.is_jammed())
+    }
+
+    /// Whether `link` is a route or gateway too far behind for messages of `account`. Logs that.
+    #[inline]
+    pub fn drops_on(&self, link: &Endpoint, account: &Account) -> bool {
+        let drops = link.kind.is_shared() && link.out.is_overflowing() && !account.is_system;
+        if drops {
+            self.warn_dropped(&account.name, Dropped::Overflow);
+        }
+        drops
     }
 
     /// Creates the shared state of one server.

@@ -24,7 +24,9 @@ use super::hub::Hub;
 use super::kind::Kind;
 use super::websocket::{Carrier, WebsocketSession};
 use crate::base::Mono;
-use crate::base::limits::{MAX_PENDING, PEER_PENDING_FACTOR, WRITE_ROUNDS};
+use crate::base::limits::{
+    LINK_CLOSES, LINK_JAMS, LINK_OVERFLOWS, MAX_PENDING, PEER_PENDING_FACTOR, WRITE_ROUNDS,
+};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::net::Stream;
 use crate::tls::session::TlsSession;
@@ -253,13 +255,13 @@ impl Outbound {
         self.max_pending.load(Ordering::Relaxed) / 4 * 3
     }
 
-    /// The connection is closed when more bytes than this are unwritten. Routes and gateways never
-    /// are, since one account could then close what all share.
+    /// The connection is closed when more bytes than this are unwritten. For routes and gateways,
+    /// which all accounts share, that is the last resort.
     fn closes_at(&self, kind: Kind) -> usize {
         if kind.is_here() {
             self.max_pending.load(Ordering::Relaxed)
         } else if kind.is_shared() {
-            usize::MAX
+            self.congested_at().saturating_mul(LINK_CLOSES)
         } else {
             self.congested_at()
         }
@@ -273,6 +275,16 @@ impl Outbound {
     /// See [`Endpoint::is_congested`].
     pub(super) fn is_congested(&self) -> bool {
         self.pending() > self.congested_at()
+    }
+
+    /// See [`LINK_OVERFLOWS`].
+    pub(super) fn is_overflowing(&self) -> bool {
+        self.pending() / LINK_OVERFLOWS > self.congested_at()
+    }
+
+    /// See [`LINK_JAMS`].
+    pub(super) fn is_jammed(&self) -> bool {
+        self.pending() / LINK_JAMS > self.congested_at()
     }
 
     /// Completes when publishers may go on; see [`Endpoint::is_congested`].
@@ -594,9 +606,11 @@ impl Outbound {
             chunks.advance(progress.written);
             {
                 let mut state = self.state.lock();
+                let was_congested = state.pending > self.congested_at();
                 state.pending = state.pending.saturating_sub(progress.written);
                 self.pending_mirror.store(state.pending, Ordering::Relaxed);
-                let calm = state.pending <= self.max_pending.load(Ordering::Relaxed) / 2;
+                let calm = state.pending <= self.max_pending.load(Ordering::Relaxed) / 2
+                    || was_congested && !self.is_congested();
                 if let Some(waiting) = state.waiting.as_ref().filter(|_| calm) {
                     waiting.notify_waiters();
                 }

@@ -86,6 +86,8 @@ pub(super) enum Dropped {
     TooLarge,
     #[error("it is larger than any connection carries")]
     Huge,
+    #[error("a route or gateway is too far behind")]
+    Overflow,
     #[error("one batch of messages caused too many others")]
     TooMany,
     #[error("streams republish or accounts import it in a cycle")]

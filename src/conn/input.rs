@@ -181,6 +181,22 @@ pub(super) async fn until_closed<T>(
     .await
 }
 
+/// Waits until `link` is not congested. Ends early if the waiting connection closes or must be
+/// reviewed, or once `is_outdated` holds after its reader was woken: a revocation must not wait.
+pub(super) async fn await_link(
+    endpoint: &Endpoint,
+    link: &Endpoint,
+    is_outdated: impl Fn() -> bool,
+) {
+    let mut waiting = std::pin::pin!(link.out.uncongested());
+    std::future::poll_fn(|cx| {
+        endpoint.set_reader(cx.waker());
+        let is_wanted = endpoint.wants_reader() || is_outdated();
+        if is_wanted { Poll::Ready(()) } else { waiting.as_mut().poll(cx) }
+    })
+    .await;
+}
+
 /// Calls `poll` once; `None` if it is pending.
 pub(super) async fn poll_once<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Option<T> {
     std::future::poll_fn(|cx| match poll(cx) {

@@ -8,7 +8,6 @@ use crate::auth::authenticator::Who;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use crate::broker::bucket::{Bucket, Charge};
-use crate::broker::endpoint::flag;
 use crate::broker::{Account, Endpoint};
 use crate::model::Rate;
 use sha2::{Digest, Sha256};
@@ -195,9 +194,8 @@ impl Throttle {
         {
             let mut waiting = pin!(place.wait(clock));
             std::future::poll_fn(|cx| {
-                let is_wanted =
-                    endpoint.closing().is_some() || endpoint.flags() & flag::REVIEW != 0;
-                if is_wanted || is_outdated() { Poll::Ready(()) } else { waiting.as_mut().poll(cx) }
+                let is_wanted = endpoint.wants_reader() || is_outdated();
+                if is_wanted { Poll::Ready(()) } else { waiting.as_mut().poll(cx) }
             })
             .await;
         }

@@ -1,8 +1,12 @@
 //! What one account makes a route's reader do neither closes that route nor stops others' groups.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use crate::kit::{
+    ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, cluster_of, eventually, free_port,
+};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
 
 #[test]
 fn a_route_stays_open_while_its_reader_is_busy() {
@@ -105,41 +109,144 @@ fn one_delivery_to_many_sources_stays_near_the_limit() {
     assert!(stored < 40, "{stored} copies");
 }
 
-#[test]
-fn no_publisher_skips_the_wait_for_a_congested_route() {
-    const CONGESTED: u64 = 256 << 20;
-    let servers = cluster(2, "write_deadline: 2m\nmax_pending: 64MB");
+const CONGESTED: u64 = 256 << 20;
+
+/// The most that one route of the server has yet to write.
+fn pending(server: &Server) -> u64 {
+    let routes = server.get("/routez")["routes"].take();
+    let sizes = routes.as_array().unwrap().iter().map(|route| route["pending_size"].as_u64());
+    sizes.flatten().max().unwrap()
+}
+
+/// Stops the second server and congests the route to it with messages on `a`. Returns the clients
+/// that have to stay connected for that.
+fn congest(servers: &[Server], user: &str) -> [Client; 2] {
     // These names make a line of 64 KB out of each message.
-    let mut members = servers[1].client("");
+    let mut members = servers[1].client(user);
     (0..16).for_each(|n| _ = members.subscribe(&format!("a {n}{}", "q".repeat(4000))));
     let last = members.subscribe("last");
-    let mut first = servers[0].client("");
+    let mut publisher = servers[0].client(user);
     eventually("the interest is known", || {
-        first.publish("last", "", "", "");
+        publisher.publish("last", "", "", "");
         members.drain(last).pop()
     });
+    servers[1].signal(Signal::STOP);
+    publisher.send("PUB a 0\r\n\r\n".repeat(8000));
+    eventually("the route is congested", || (pending(&servers[0]) > CONGESTED).then_some(()));
+    [members, publisher]
+}
+
+/// How many messages the server has read from the connection of this name, once it has read any.
+fn published(server: &Server, name: &str) -> u64 {
+    eventually("the server has read the messages", || {
+        let all = server.get("/connz?state=all")["connections"].take();
+        let own = all.as_array()?.iter().find(|one| one["name"] == name)?;
+        own["in_msgs"].as_u64().filter(|count| *count > 0)
+    })
+}
+
+#[test]
+fn no_publisher_skips_the_wait_for_a_congested_route() {
+    let servers = cluster(2, "write_deadline: 120s\nmax_pending: 64MB");
     let mut bystander = servers[0].client("");
     let own = bystander.subscribe("own");
     bystander.flush();
-    servers[1].signal(Signal::STOP);
-    let pending = || {
-        let routes = servers[0].get("/routez")["routes"].take();
-        routes.as_array().unwrap().iter().filter_map(|route| route["pending_size"].as_u64()).max()
-    };
-    first.send("PUB a 0\r\n\r\n".repeat(8000));
-    eventually("the route is congested", || pending().filter(|bytes| *bytes > CONGESTED));
+    let _clients = congest(&servers, "");
     for (name, end) in [("again", "CONNECT {}"), ("leaving", "-ERR 'x'")] {
         let mut client = Client::connect(servers[0].port, &json!({"name": name}));
         client.send(format!("{}{end}\r\n", "PUB a 0\r\n\r\n".repeat(100)));
-        let published = eventually("the server has read the messages", || {
-            let all = servers[0].get("/connz?state=all")["connections"].take();
-            let own = all.as_array()?.iter().find(|one| one["name"] == name)?;
-            own["in_msgs"].as_u64().filter(|count| *count > 0)
-        });
-        assert_eq!(published, 1, "{name}");
+        assert_eq!(published(&servers[0], name), 1, "{name}");
     }
-    assert!(pending() < Some(CONGESTED + (32 << 20)), "{:?}", pending());
+    assert!(pending(&servers[0]) < CONGESTED + (32 << 20));
     // Messages that stay on this server pass.
     (0..100).for_each(|_| bystander.publish("own", "", "", ""));
     assert_eq!(bystander.drain(own).len(), 100);
+}
+
+#[test]
+fn a_publisher_waits_for_a_congested_route_behind_an_import() {
+    let accounts = r#"accounts {
+        A { users: [{user: a, password: a}], imports: [{stream: {account: B, subject: b}, to: a}] }
+        B { users: [{user: b, password: b}], exports: [{stream: b}] }
+    }"#;
+    let servers = cluster(2, &format!("write_deadline: 120s\nmax_pending: 64MB\n{accounts}"));
+    let _clients = congest(&servers, "a");
+    let login = json!({"name": "exporter", "user": "b", "pass": "b"});
+    let mut exporter = Client::connect(servers[0].port, &login);
+    exporter.send("PUB b 0\r\n\r\n".repeat(20_000));
+    assert!(published(&servers[0], "exporter") < 20_000);
+    assert!(pending(&servers[0]) < 2 * CONGESTED + (32 << 20));
+}
+
+#[test]
+fn publishers_that_come_and_go_do_not_close_a_congested_route() {
+    let servers = cluster(2, "write_deadline: 120s\nmax_pending: 64MB\nmax_payload: 32MB");
+    let _clients = congest(&servers, "");
+    let body = vec![b'x'; 32 << 20];
+    for n in 0..12 {
+        let mut client = Client::connect(servers[0].port, &json!({"name": n.to_string()}));
+        client.publish("a", "", "", &body);
+        published(&servers[0], &n.to_string());
+    }
+    eventually("messages are dropped", || {
+        servers[0].log().contains("a route or gateway is too far behind").then_some(())
+    });
+    assert!(pending(&servers[0]) < 2 * CONGESTED + (40 << 20));
+    // Others' subscriptions do not wait for that.
+    let mut bystander = servers[0].client("");
+    let own = bystander.subscribe("own");
+    bystander.flush();
+    bystander.publish("own", "", "", "");
+    bystander.next(own);
+}
+
+#[test]
+fn a_user_that_waits_for_a_congested_route_can_be_removed() {
+    let config = |users: &str| {
+        format!("write_deadline: 120s\nmax_pending: 64MB\nauthorization {{ users: [{users}] }}")
+    };
+    let (a, b) = ("{user: a, password: a}", "{user: b, password: b}");
+    let servers = cluster(2, &config(&format!("{a}, {b}")));
+    let _clients = congest(&servers, "a");
+    let login = json!({"name": "removed", "user": "b", "pass": "b"});
+    let mut removed = Client::connect(servers[0].port, &login);
+    removed.publish("a", "", "", "");
+    published(&servers[0], "removed");
+    let file = servers[0].path("server.conf");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(file, text.replace(&format!(", {b}"), "")).unwrap();
+    servers[0].signal(Signal::HUP);
+    removed.expect_closed();
+    assert!(pending(&servers[0]) > CONGESTED);
+}
+
+#[test]
+fn changes_of_subscriptions_wait_before_they_close_a_route() {
+    let mqtt = free_port();
+    let limits = "write_deadline: 120s\nmax_pending: 64MB\nmax_control_line: 128KB";
+    let servers = cluster_of(2, limits, |server, at, config| {
+        if at == 0 {
+            server.configure(&format!("{config}\nmqtt {{ listen: 127.0.0.1:{mqtt} }}"));
+        }
+    });
+    let _clients = congest(&servers, "");
+    let socket = TcpStream::connect(("127.0.0.1", servers[0].port)).unwrap();
+    socket.set_write_timeout(Some(PATIENCE)).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let change = format!("SUB {} 1\r\nUNSUB 1\r\n", "s".repeat(100_000));
+            (&socket).write_all(b"CONNECT {\"verbose\":false}\r\n").unwrap();
+            // Enough to close the route. The writes fail once the socket is shut down.
+            let _ = (0..6000).try_for_each(|_| (&socket).write_all(change.as_bytes()));
+        });
+        eventually("the route is jammed", || (pending(&servers[0]) > 3 * CONGESTED).then_some(()));
+        let mut device = TcpStream::connect(("127.0.0.1", mqtt)).unwrap();
+        device.write_all(b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01d").unwrap();
+        eventually("the device is refused", || {
+            servers[0].log().contains("too far behind; try again later").then_some(())
+        });
+        let pending = pending(&servers[0]);
+        socket.shutdown(Shutdown::Both).unwrap();
+        assert!((3 * CONGESTED..3 * CONGESTED + (1 << 20)).contains(&pending), "{pending}");
+    });
 }

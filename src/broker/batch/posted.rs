@@ -84,7 +84,10 @@ impl Batch {
     ) {
         let turn = Turn::new(LONG_TURN_TIME);
         let mut chain = Chain { depth: 0, account: None, congested: None, turn };
-        if let Some(rest) = self.follow(hub, poster, now, &mut chain) {
+        let rest = self.follow(hub, poster, now, &mut chain);
+        // The reader waits too, also if nothing is left of the chain.
+        self.behind = chain.congested.clone().or(self.behind.take());
+        if let Some(rest) = rest {
             let rest = go_on(hub.clone(), poster.clone(), rest, chain, cause.postpone());
             hub.tasks.spawn_abortable(rest);
         }

@@ -20,7 +20,7 @@ use crate::broker::endpoint::flag;
 use crate::broker::rounds::UnderWay;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Kind, Workspace};
 use crate::conn::context::{Context, Phase};
-use crate::conn::input::{Done, Input, poll_once};
+use crate::conn::input::{Done, Input, await_link, poll_once};
 use crate::conn::settings::Settings;
 use crate::operator::Member;
 use crate::wire::connect::Connect;
@@ -201,7 +201,7 @@ impl Session {
                 Turn::Review => self.review(),
                 Turn::NotConnect => Box::pin(self.connect_without_connect()).await,
                 Turn::Leaving => Box::pin(self.leave()).await,
-                Turn::Stall(target) => Box::pin(self.who.wait_for(&target)).await,
+                Turn::Stall(target) => Box::pin(self.wait_for(&target)).await,
             }
         }
     }
@@ -411,6 +411,25 @@ impl Session {
         }
     }
 
+    /// Waits briefly for a subscriber that is far behind.
+    pub(in crate::conn) async fn wait_for(&self, target: &Endpoint) {
+        let clock = self.who.hub.env.clock();
+        let start = clock.now();
+        if !target.out.stall(STALL_MAX).await {
+            let waited = go_duration(STALL_MAX);
+            self.who.client.log_debug(&format!("Timed out of fast producer stall ({waited})"));
+        }
+        if target.is_congested() {
+            await_link(&self.who.endpoint, target, || self.is_outdated()).await;
+        }
+        let waited = clock.now().since(start);
+        let line = "Producer was stalled for a total of";
+        if waited >= STALL_REPORTED && self.who.ctx().first_in_a_while(line) {
+            let waited = Duration::from_millis(waited.as_micros().div_ceil(1000) as u64);
+            self.who.client.log_warn(&format!("{line} {}", go_duration(waited)));
+        }
+    }
+
     /// The receiver of [`Settings::followers`].
     pub(in crate::conn) fn into_following(self) -> watch::Receiver<()> {
         self.follows
@@ -418,25 +437,6 @@ impl Session {
 }
 
 impl Caller {
-    /// Waits briefly for a subscriber that is far behind.
-    pub(in crate::conn) async fn wait_for(&self, target: &Endpoint) {
-        let clock = self.hub.env.clock();
-        let start = clock.now();
-        if !target.out.stall(STALL_MAX).await {
-            let waited = go_duration(STALL_MAX);
-            self.client.log_debug(&format!("Timed out of fast producer stall ({waited})"));
-        }
-        if target.is_congested() {
-            target.out.uncongested().await;
-        }
-        let waited = clock.now().since(start);
-        let line = "Producer was stalled for a total of";
-        if waited >= STALL_REPORTED && self.ctx().first_in_a_while(line) {
-            let waited = Duration::from_millis(waited.as_micros().div_ceil(1000) as u64);
-            self.client.log_warn(&format!("{line} {}", go_duration(waited)));
-        }
-    }
-
     /// Reports a parse error to the client and the log, and returns the reason for closing.
     fn refuse(&self, batch: &mut Batch, error: &ParseError) -> CloseReason {
         let client = &self.client;

@@ -26,6 +26,9 @@ impl Context {
         if has_headers && endpoint.flags() & flag::HEADERS == 0 {
             return false;
         }
+        if self.hub.drops_on(endpoint, account) {
+            return true;
+        }
         let line = || -> Result<Vec<u8>, Unfit> {
             let (mut out, subject) = (Vec::new(), Arg::new(message.subject)?);
             let reply = Arg::optional(message.reply)?;

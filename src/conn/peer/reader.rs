@@ -13,7 +13,7 @@ use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
 use crate::broker::leaf_payload::PayloadLimit;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Kind, Subscription};
-use crate::conn::input::{Done, Input, poll_once};
+use crate::conn::input::{Done, Input, await_link, poll_once};
 use crate::conn::throttle::Throttle;
 use crate::conn::trace;
 use crate::wire::parser::parse_size;
@@ -161,7 +161,9 @@ impl Reader {
                 };
             match turn {
                 Ok(None | Some(Turn::Yield | Turn::Pause(_))) => tokio::task::yield_now().await,
-                Ok(Some(Turn::Wait(link))) => Box::pin(link.out.uncongested()).await,
+                Ok(Some(Turn::Wait(link))) => {
+                    Box::pin(await_link(&connection.endpoint, &link, || false)).await
+                }
                 Ok(Some(Turn::Event(event))) => return event,
                 Err(reason) => return Event::Close(reason),
             }

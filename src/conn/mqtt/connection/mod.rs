@@ -228,7 +228,7 @@ impl Connection {
                     self.follow_identity()
                 }
                 Turn::Stall(target) => {
-                    Box::pin(self.inner.who.wait_for(&target)).await;
+                    Box::pin(self.inner.wait_for(&target)).await;
                     Ok(())
                 }
                 Turn::End(ended) => Err(ended),
@@ -511,6 +511,13 @@ impl Connection {
 
     /// Handles a packet that may need answers from JetStream.
     async fn packet(&mut self, kind: u8, body: &[u8]) -> Result<(), Ended> {
+        // These packets add subscriptions, and the client's timers would end a wait for room.
+        if matches!(kind, kind::CONNECT | kind::SUBSCRIBE)
+            && self.inner.who.hub.jammed_link().is_some()
+        {
+            let text = "a route or gateway is too far behind; try again later".to_owned();
+            return Err(Ended::because(Reason::BUSY, text));
+        }
         match kind {
             kind::CONNECT if self.link.is_none() => self.connect(body).await,
             _ => self.allowance().admit(pin!(self.packet_of_session(kind, body))).await,
