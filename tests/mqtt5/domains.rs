@@ -94,6 +94,28 @@ fn each_side_keeps_only_its_own_sessions_and_unreleased_messages() {
 }
 
 #[test]
+fn an_ack_on_one_side_takes_no_message_from_the_same_group_on_the_other() {
+    let (hub, port) = start_hub("");
+    let leaf = join(&hub, port);
+    let [mut near, mut far] = [&hub, &leaf].map(|side| side.device("member"));
+    [&mut near, &mut far].into_iter().for_each(|member| _ = member.subscribe("$share/g/a", 1));
+    let mut reader = hub.device("reader");
+    reader.subscribe("b", 1);
+    let mut writer = leaf.device("writer");
+    writer.publish("a", "job", 1);
+    assert_eq!(near.message().payload, "job");
+    assert_eq!(far.take().payload, "job");
+    far.is_quiet();
+    // This message crosses the connection behind the ack.
+    writer.publish("b", "later", 1);
+    assert_eq!(reader.take().payload, "later");
+    let mut next = hub.device("next");
+    next.subscribe("$share/g/a", 1);
+    near.leave();
+    assert_eq!(next.take().payload, "job");
+}
+
+#[test]
 fn a_client_gets_no_release_of_its_namesake_on_the_other_side() {
     let (hub, port) = start_hub("domain: hub");
     let leaf = join(&hub, port);

@@ -556,10 +556,15 @@ impl Api {
         body: &impl Serialize,
     ) {
         let Ok(subject) = self.subject(operation, names) else { return };
+        self.send_only(&subject, &encode(body));
+    }
+
+    /// Sends a request or a record without waiting for the response.
+    pub(super) fn send_only(&self, subject: &str, payload: &[u8]) {
         long_step::count(1);
         let reply = self.reply(kind::UNREAD, "").0;
         service::publish(&self.hub, &self.endpoint, |posts| {
-            posts.post(&self.post(subject.as_bytes(), &reply, b"", &encode(body)));
+            posts.post(&self.post(subject.as_bytes(), &reply, b"", payload));
         });
     }
 

@@ -15,7 +15,6 @@ use super::session::{Memberships, read_part};
 use super::{Pace, wall_ms};
 use crate::base::Mono;
 use crate::base::text::parse_u64;
-use crate::broker::Posts;
 use crate::model::ConsumerConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,9 +50,7 @@ pub(super) async fn join(
 /// stored a marker before, and asks again for a consumer that stays silent.
 pub(super) fn rejoin(sessions: &Sessions, config: &ConsumerConfig, hash: &str) {
     let (api, marker) = (&sessions.api, marker(sessions, &config.durable_name, hash));
-    let (mut posts, now) = (Posts::default(), wall_ms(&api.hub).to_string());
-    api.post_message(&mut posts, marker.as_bytes(), b"", now.as_bytes());
-    api.send(posts);
+    api.send_only(&marker, wall_ms(&api.hub).to_string().as_bytes());
     consumers::create_only(api, MESSAGES.0, config);
 }
 

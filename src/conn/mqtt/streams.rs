@@ -82,10 +82,13 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<bool, String>
         ..stream(SESSIONS)
     };
     let (_, is_new) = ensure(api, wanted, "sessions", &sessions).await?;
-    confirm_home(api, wanted).await;
+    let confirmed = confirm_home(api, wanted).await;
+    // The next attempt would not find the stream new.
     if is_new {
         move_sessions(api, wanted.domain).await;
     }
+    let account = &api.account.name;
+    confirmed.map_err(|e| format!("lookup sessions stream for account {account:?}: {e}"))?;
     let retention = RetentionPolicy::Interest;
     let messages = StreamConfig { retention, ..stream(MESSAGES) };
     ensure(api, wanted, "messages", &messages).await?;
@@ -105,12 +108,13 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<bool, String>
 
 /// Notes the domain of the streams if it is the expected one. Mappings and imports can lead to
 /// another, which may change without this server's knowledge.
-async fn confirm_home(api: &Api, wanted: &Wanted<'_>) {
-    let Some(home) = wanted.home else { return };
-    let info = api.request::<Info>(kind::STREAM_INFO, "STREAM.INFO", &[SESSIONS.0], &()).await;
-    if let Some(info) = info.ok().filter(|info| info.domain == home) {
+async fn confirm_home(api: &Api, wanted: &Wanted<'_>) -> Result<(), ApiError> {
+    let Some(home) = wanted.home else { return Ok(()) };
+    let info: Info = api.request(kind::STREAM_INFO, "STREAM.INFO", &[SESSIONS.0], &()).await?;
+    if info.domain == home {
         api.home.get_or_init(|| info.domain);
     }
+    Ok(())
 }
 
 /// Creates a stream if it is missing. Returns its configuration and whether it was created.

@@ -550,7 +550,10 @@ fn hold_filters(account: &JsAccount, config: &ConsumerConfig) -> Option<Box<Held
 
 /// The prefixes of the consumer's ack and flow control subjects.
 fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
-    let names = match account.ctx.features.ack_fc_v2 {
+    // MQTT's consumers of groups and of PUBRELs have namesakes in other domains, which acks reach too.
+    let has_namesakes =
+        matches!(stream, "$MQTT_msgs" | "$MQTT_out") && consumer.starts_with("$MQTT_");
+    let names = match account.ctx.features.ack_fc_v2 || has_namesakes {
         false => format!("{stream}.{consumer}."),
         true => format!("{}{stream}.{consumer}.", account.ack_tokens),
     };
