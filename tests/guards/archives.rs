@@ -335,6 +335,27 @@ fn a_restored_consumer_keeps_nothing_beyond_the_last_message() {
 }
 
 #[test]
+fn states_that_wait_for_the_last_message_are_limited() {
+    let server = server();
+    let mut state = ConsumerState::default();
+    (state.delivered.stream_seq, state.delivered.consumer_seq) = (5, 5);
+    let (mut state, mut files) = (codec::encode(&state, 0), Vec::new());
+    // The first version of the format allows padding.
+    state.resize(40 << 20, 0);
+    state[1] = 1;
+    for name in ["c", "d"] {
+        let meta =
+            json!({"Name": name, "durable_name": name, "ack_policy": "explicit"}).to_string();
+        let sum = KeyedHash::named(&format!("S/{name}")).hex(meta.as_bytes());
+        files.push((format!("obs/{name}/meta.inf"), meta.into_bytes()));
+        files.push((format!("obs/{name}/meta.sum"), sum.into_bytes()));
+        files.push((format!("obs/{name}/o.dat"), state.clone()));
+    }
+    let files = Vec::from_iter(files.iter().map(|(name, content)| (&**name, &**content)));
+    assert_refused(&restore(&mut server.client("b"), &tar(&files)), "is too large");
+}
+
+#[test]
 fn an_index_that_names_a_future_record_is_not_believed() {
     let server = server();
     let mut a = server.client("a");

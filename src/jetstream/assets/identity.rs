@@ -12,6 +12,7 @@ use super::Assets;
 use crate::base::json;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::group::Group;
+use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::identity::Identity;
 use crate::jetstream::stream::JsAccount;
 use crate::model::FileStreamInfo;
@@ -43,10 +44,12 @@ pub(super) fn stored_creation(account: &JsAccount, name: &str) -> Option<i64> {
 }
 
 impl Assets {
-    /// Continues the history of the meta log, or begins a new one. Blocks.
-    pub fn open_history(&self, is_doubtful: bool) {
+    /// Continues the history of the meta log, or begins a new one. Returns whether there was one,
+    /// which upstream's stores lack. Blocks.
+    pub fn open_history(&self, is_doubtful: bool) -> bool {
         let (fs, path) = (self.ctx.hub.env.fs(), Group::dir(&self.ctx, META).join(HISTORY));
         let saved = fs.read_to_string(&path).ok();
+        let had_one = saved.is_some();
         let saved = saved.filter(|saved| !is_doubtful && saved.len() == HISTORY_LEN);
         self.history.get_or_init(|| {
             saved.unwrap_or_else(|| {
@@ -59,6 +62,13 @@ impl Assets {
                 new
             })
         });
+        had_one
+    }
+
+    /// Whether a folder without an identity that is older than its assignment counts as a
+    /// predecessor's after a power cut. It may also be one that upstream wrote, so an only copy does not.
+    pub(super) fn suspects_older_folders(&self, group: &RaftGroup) -> bool {
+        group.peers.len() > 1 && self.node.meta.lock().may_lack_identities
     }
 
     /// The identity in a folder. Upstream's folders have none, and a damaged one counts as none.

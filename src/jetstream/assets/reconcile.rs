@@ -394,7 +394,9 @@ impl Assets {
             // A folder without an identity has only its creation time. That alone is not enough: in
             // upstream's files it may differ from the assignment's.
             let may_be_stale = self.saved_identity(&dir).is_none()
-                && (is_new || self.node.meta.lock().may_be_stale(account_name, &config.name));
+                && (is_new
+                    || self.suspects_older_folders(group)
+                    || self.node.meta.lock().may_be_stale(account_name, &config.name));
             let is_stale = |stream: &Stream| {
                 config.storage == StorageType::Memory
                     || may_be_stale && stream.created.unix_ns() < created.unix_ns()
@@ -480,7 +482,7 @@ impl Assets {
                 Some(replica) => !replica.assignment().identity().is_same(&own),
                 None if created == own.created => false,
                 None => has_other_files().unwrap_or_else(|| {
-                    (before.is_some() || self.node.meta.lock().was_doubtful)
+                    (before.is_some() || self.suspects_older_folders(&assignment.group))
                         && created < own.created
                 }),
             };

@@ -123,7 +123,8 @@ impl Cluster {
         let status = group.status();
         let replayed = group.last_change();
         self.node.meta.lock().begin(replayed, status.is_doubtful);
-        self.assets.open_history(status.is_doubtful);
+        let has_run = self.assets.open_history(status.is_doubtful);
+        self.node.meta.lock().may_lack_identities = has_run && status.is_doubtful;
         let is_new = status.term == 0;
         self.node.set_meta_group(&group);
         for subject in [

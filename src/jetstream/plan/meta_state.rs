@@ -18,8 +18,9 @@ pub struct MetaState {
     pub applied: u64,
     /// The log was empty at the start, so it says nothing about the streams in the store.
     pub is_blank: bool,
-    /// The log was in doubt at the start. A power cut may then have taken the identities of folders.
-    pub was_doubtful: bool,
+    /// This server has run on the store before, and left the log in doubt. A power cut may then have
+    /// taken the identities of folders.
+    pub may_lack_identities: bool,
     /// The last entry that removed this server came while it was live.
     pub is_removal_new: bool,
     /// Streams that replayed entries deleted, with their accounts.
@@ -70,7 +71,7 @@ impl Unapplied {
 impl MetaState {
     /// Begins with a log whose last change is at `index`.
     pub fn begin(&mut self, index: u64, is_doubtful: bool) {
-        (self.is_blank, self.was_doubtful) = (index == 0, is_doubtful);
+        self.is_blank = index == 0;
         if !self.is_blank && !is_doubtful {
             self.lifecycle.enter(Lifecycle::Replaying { until: index });
         }
@@ -78,9 +79,7 @@ impl MetaState {
 
     /// Whether the store may still hold an earlier stream of this name.
     pub fn may_be_stale(&self, account: &str, stream: &str) -> bool {
-        self.is_blank
-            || self.was_doubtful
-            || self.deleted.contains(&(account.to_owned(), stream.to_owned()))
+        self.is_blank || self.deleted.contains(&(account.to_owned(), stream.to_owned()))
     }
 }
 

@@ -176,7 +176,9 @@ mod tests {
         assert!(size.check("A", 1).unwrap_err().to_string().contains("account's"));
         assert!(size.check("A", 0).is_ok() && size.check("A", -1).is_ok());
         assert!(size.check("B", MAX_ACCOUNT_ASSIGNMENT_BYTES).is_ok());
-        size.add("C", MAX_ASSIGNMENT_BYTES);
+        for other in 1..MAX_ASSIGNMENT_BYTES / MAX_ACCOUNT_ASSIGNMENT_BYTES {
+            size.add(&other.to_string(), MAX_ACCOUNT_ASSIGNMENT_BYTES);
+        }
         assert!(size.check("B", 1).unwrap_err().to_string().contains("cluster's"));
     }
 }

@@ -143,8 +143,10 @@ pub(super) fn restore<R: Read>(
         Builder::for_restore(Place { fs, dir, keys, entropy: &mut other }, &info, "received")?;
     let mut consumers: BTreeMap<String, ConsumerFiles> = BTreeMap::new();
     let (mut seen, mut stretches) = (BTreeSet::new(), BTreeSet::new());
-    let mut admitted = Vec::new();
-    // The bytes in `consumers`, the records in all blocks, and the messages that the index claims.
+    let mut restored = Restored { created, consumers: Vec::new() };
+    // The highest sequence in the blocks so far, and the consumers that are beyond it.
+    let (mut last_seq, mut ahead) = (0, Vec::new());
+    // The bytes in `consumers` and `ahead`, the records in all blocks, and the messages that the index claims.
     let (mut waiting, mut records, mut indexed) = (0, 0, 0);
     while let Some(entry) = tar.next_entry()? {
         if !seen.insert(entry.name.clone()) {
@@ -166,7 +168,8 @@ pub(super) fn restore<R: Read>(
             FileName::Block(index) => {
                 let block = read(&entry, &mut tar, BLOCK_LEN_MAX as u64)?;
                 let hash = KeyedHash::for_block(&name, index);
-                records += check_block(&entry.name, &block, &hash, meter, &mut stretches)?;
+                let (count, last) = check_block(&entry.name, &block, &hash, meter, &mut stretches)?;
+                (records, last_seq) = (records + count, last_seq.max(last));
                 staged.add_block(index, block)?;
             }
             FileName::Index => {
@@ -196,7 +199,13 @@ pub(super) fn restore<R: Read>(
                     && let Some((consumer, files)) = consumers.remove_entry(consumer)
                 {
                     waiting -= files.len();
-                    admitted.push(admit_consumer(meter, &name, consumer, files)?);
+                    let consumer = admit_consumer(meter, &name, consumer, files)?;
+                    if consumer.last_seq > last_seq {
+                        waiting += consumer.state.as_ref().map_or(0, |file| file.len() as u64);
+                        ahead.push(consumer);
+                    } else {
+                        restored.consumers.push(consumer.add_to(&mut builder)?);
+                    }
                 }
             }
             FileName::Derived => {}
@@ -207,7 +216,7 @@ pub(super) fn restore<R: Read>(
         }
     }
     for (consumer, files) in consumers {
-        admitted.push(admit_consumer(meter, &name, consumer, files)?);
+        ahead.push(admit_consumer(meter, &name, consumer, files)?);
     }
     if indexed > records + INDEX_LEAD_MAX {
         return Err(RestoreError::Truncated);
@@ -217,21 +226,23 @@ pub(super) fn restore<R: Read>(
     let found = verify(staged.aside(), fs, keys, &name)?;
     copy(&found, fs, keys, &mut builder, meter)?;
     drop(staged);
-    let add = |consumer| add_consumer(&mut builder, consumer, now_ns);
-    let consumers = admitted.into_iter().map(add).collect::<Result<_, _>>()?;
+    for mut consumer in ahead {
+        consumer.clamp_to(builder.last_seq(), now_ns)?;
+        restored.consumers.push(consumer.add_to(&mut builder)?);
+    }
     builder.finish()?;
-    Ok(Restored { created, consumers })
+    Ok(restored)
 }
 
-/// Checks and counts the records of a block; returns their number. `stretches` are those with
-/// tombstones so far.
+/// Checks and counts the records of a block; returns their number and the highest sequence of a
+/// message. `stretches` are those with tombstones so far.
 fn check_block(
     file: &str,
     block: &[u8],
     hash: &KeyedHash,
     meter: &mut Meter<'_>,
     stretches: &mut BTreeSet<u64>,
-) -> Result<u64, RestoreError> {
+) -> Result<(u64, u64), RestoreError> {
     let damaged = |cause: Cause| RestoreError::Damaged { file: file.to_owned(), cause };
     let mut unpacked = Vec::new();
     let mut rest = block;
@@ -241,7 +252,7 @@ fn check_block(
         checked.map_err(|e| damaged(BlockError::from(e).into()))?;
         rest = &unpacked;
     }
-    let mut count = 0;
+    let (mut count, mut last_seq) = (0, 0);
     while !rest.is_empty() {
         let record = Record::decode(rest, hash).map_err(|e| damaged(e.into()))?;
         (rest, count) = (&rest[record.len..], count + 1);
@@ -250,12 +261,13 @@ fn check_block(
                 return Err(RestoreError::MessageTooLarge(record.seq));
             }
             meter.check_message(record.seq, record.subject, record.headers)?;
+            last_seq = last_seq.max(record.seq);
         }
         if record.kind == Kind::Tombstone && stretches.insert(record.seq / NODE_BITS) {
             meter.add_overhead(ENTRY_COST)?;
         }
     }
-    Ok(count)
+    Ok((count, last_seq))
 }
 
 /// Reads every record of the staged files, and refuses damaged ones.
@@ -315,33 +327,34 @@ fn check_sum(content: &[u8], sum: &[u8], hashed: &str, file: &str) -> Result<(),
     if matches { Ok(()) } else { Err(RestoreError::Checksum(file.to_owned())) }
 }
 
-/// A consumer that waits for the stream's last sequence.
+/// A consumer that the stream may have.
 struct Admitted {
     info: FileConsumerInfo,
-    /// Its file, which takes less memory than the decoded state.
+    /// The file of its state, which takes less memory than the decoded one.
     state: Option<Vec<u8>>,
+    /// The highest sequence of the stream in that state.
+    last_seq: u64,
+}
+
+impl Admitted {
+    fn clamp_to(&mut self, last_seq: u64, now_ns: i64) -> Result<(), RestoreError> {
+        if let Some(file) = self.state.as_mut().filter(|_| self.last_seq > last_seq) {
+            let mut state = decode_state(&self.info.name, file)?;
+            state.clamp_to(last_seq);
+            *file = codec::encode(&state, now_ns);
+        }
+        Ok(())
+    }
+
+    fn add_to(self, builder: &mut Builder<'_>) -> Result<FileConsumerInfo, RestoreError> {
+        builder.add_consumer(&self.info, self.state.as_deref())?;
+        Ok(self.info)
+    }
 }
 
 fn decode_state(name: &str, file: &[u8]) -> Result<ConsumerState, RestoreError> {
     let path = || format!("{}/{name}/{}", layout::CONSUMERS, layout::CONSUMER_STATE);
     codec::decode_file(file).map_err(|e| RestoreError::State(path(), e))
-}
-
-fn add_consumer(
-    builder: &mut Builder<'_>,
-    Admitted { info, state: mut file }: Admitted,
-    now_ns: i64,
-) -> Result<FileConsumerInfo, RestoreError> {
-    if let Some(file) = &mut file {
-        let state = decode_state(&info.name, file)?;
-        let mut clamped = state.clone();
-        clamped.clamp_to(builder.last_seq());
-        if clamped != state {
-            *file = codec::encode(&clamped, now_ns);
-        }
-    }
-    builder.add_consumer(&info, file.as_deref())?;
-    Ok(info)
 }
 
 fn admit_consumer(
@@ -360,6 +373,9 @@ fn admit_consumer(
         FileConsumerInfo::decode(&meta).map_err(|e| RestoreError::Json(path(layout::META), e))?;
     let state = files.state.as_deref().map(|file| decode_state(&name, file)).transpose()?;
     let mut info = FileConsumerInfo { name, ..info };
-    meter.check_consumer(&mut info, &state.unwrap_or_default())?;
-    Ok(Admitted { info, state: files.state })
+    let state = state.unwrap_or_default();
+    meter.check_consumer(&mut info, &state)?;
+    let listed = state.pending.keys().next_back().max(state.redelivered.keys().next_back());
+    let last_seq = state.delivered.stream_seq.max(listed.copied().unwrap_or(0));
+    Ok(Admitted { info, state: files.state, last_seq })
 }
