@@ -136,6 +136,7 @@ impl Operator {
         if replicas == 1 {
             stream.may_be_single.set(true);
             self.family.was_single.set(true);
+            self.sim.scaled_to_one.borrow_mut().insert(self.family.mark());
         }
         let what = format!("STREAM.UPDATE.{}", stream.name);
         while self.ask(&what, &stream.config()).await.is_err() && !self.must_end() {}
