@@ -189,7 +189,7 @@ impl Publisher<'_> {
 
     /// Whether the messages are the server's own, such as those of Raft, which limits them itself.
     /// Answers from a gateway are only matched as such.
-    fn is_server_itself(&self) -> bool {
+    pub(super) fn is_server_itself(&self) -> bool {
         self.scope.from == Kind::Internal && !self.endpoint.kind.is_shared()
     }
 }
@@ -745,11 +745,7 @@ impl Batch {
             return (taken.len() as u64 - lost, bytes as u64, sent);
         }
         self.out.clear();
-        if !by.is_server_itself() && by.hub.drops_on(&target.endpoint, by.scope.account) {
-            let control: Vec<_> =
-                target.notes.iter().filter(|note| note.result == CONTROL).copied().collect();
-            delivery.send_to_server(&mut self.out, &control, &self.control);
-        } else if target.endpoint.kind.is_server() {
+        if target.endpoint.kind.is_server() {
             delivery.send_to_server(&mut self.out, &target.notes, &self.control);
         } else {
             let skips_messages = target.endpoint.skips_messages();

@@ -231,8 +231,14 @@ impl<'a> Delivery<'a> {
         let limit = self.endpoint.payload_limit();
         let is_detour = !queues.is_empty() && matches!(self.endpoint.kind, Kind::Route);
         let detours = if is_detour { result.detours } else { 0 };
+        let may_drop = !self.by.is_server_itself();
         for message in &self.messages[note.first as usize..][..note.count as usize] {
             if !self.make_room(out) {
+                return;
+            }
+            // For each message, since one batch can hold as much as the link does.
+            if may_drop && hub.drops_on(self.endpoint, self.by.scope.account) {
+                self.sent = self.endpoint.out.backlog();
                 return;
             }
             // A consumer's delivery is addressed to its deliver subject, not its stored one.

@@ -429,9 +429,9 @@ impl Endpoint {
         self.closing().is_some() || self.flags() & flag::REVIEW != 0
     }
 
-    /// Whether this is a route or gateway with so much unwritten output that publishers must wait.
+    /// Whether this is an open route or gateway with so much unwritten that publishers must wait.
     pub fn is_congested(&self) -> bool {
-        self.kind.is_shared() && self.out.is_congested()
+        self.kind.is_shared() && self.out.is_congested() && self.closing().is_none()
     }
 
     /// Whether this is an open route or gateway with more than `max_pending` unwritten.

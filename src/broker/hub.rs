@@ -46,8 +46,10 @@ pub struct Hub {
     peer_line_max: AtomicUsize,
     /// When [`Hub::warn_dropped`] may log again; see [`crate::base::Mono`].
     next_warning: AtomicU64,
-    /// The route or gateway that was last congested. Subscribing waits for it, as publishing does.
+    /// The route or gateway that was last congested.
     pub(super) congested_link: ArcSwapOption<Weak<Endpoint>>,
+    /// The one that was last jammed, which a congested one must not hide.
+    pub(super) jammed_link: ArcSwapOption<Weak<Endpoint>>,
     /// The server's name, once it has one.
     pub server_name: OnceLock<String>,
     /// The name of its cluster; empty if it is in none.
@@ -108,9 +110,10 @@ impl Hub {
         self.congested_link.load().as_deref()?.upgrade().filter(|link| link.is_congested())
     }
 
-    /// The same, if it has no room for changes of subscriptions either.
+    /// The route or gateway that last had no room for changes of subscriptions, if it still has none.
     pub fn jammed_link(&self) -> Option<Arc<Endpoint>> {
-        self.congested_link().filter(|link| link.out.is_jammed())
+        let link = self.jammed_link.load().as_deref()?.upgrade()?;
+        (link.is_congested() && link.out.is_jammed()).then_some(link)
     }
 
     /// Whether `link` is a route or gateway too far behind for messages of `account`. Logs that.
@@ -137,6 +140,7 @@ impl Hub {
             peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),
             next_warning: AtomicU64::new(0),
             congested_link: ArcSwapOption::empty(),
+            jammed_link: ArcSwapOption::empty(),
             server_name: OnceLock::new(),
             cluster: ArcSwap::default(),
             other_clusters: ArcSwap::default(),

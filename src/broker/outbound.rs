@@ -396,7 +396,11 @@ impl Outbound {
         parts.iter().for_each(|part| state.append(part));
         self.pending_mirror.store(state.pending, Ordering::Relaxed);
         if endpoint.is_congested() {
-            self.hub.congested_link.store(Some(Arc::new(Arc::downgrade(endpoint))));
+            let link = Some(Arc::new(Arc::downgrade(endpoint)));
+            if self.is_jammed() {
+                self.hub.jammed_link.store(link.clone());
+            }
+            self.hub.congested_link.store(link);
         }
         self.outcome(state.pending)
     }
@@ -725,9 +729,10 @@ impl Outbound {
     /// more.
     pub async fn below(&self, most: usize) {
         while self.pending() > most {
-            match self.waiting() {
-                Some(waiting) => waiting.await,
-                None => return,
+            let Some(waiting) = self.waiting() else { return };
+            // The writer may have passed the mark before this waiter was known.
+            if self.pending() > most {
+                waiting.await;
             }
         }
     }

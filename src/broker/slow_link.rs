@@ -1,7 +1,7 @@
 //! Finds the route or gateway that cannot keep up with what the server itself sends.
 //!
-//! Such links are never closed for their backlog, and no publisher waits for that output. Whoever
-//! builds it must wait.
+//! Only a last resort closes such links for their backlog, and no publisher waits for that output.
+//! Whoever builds it must wait.
 
 use super::Endpoint;
 use arc_swap::ArcSwapOption;

@@ -5,7 +5,7 @@ use crate::kit::{
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 #[test]
@@ -249,4 +249,14 @@ fn changes_of_subscriptions_wait_before_they_close_a_route() {
         socket.shutdown(Shutdown::Both).unwrap();
         assert!((3 * CONGESTED..3 * CONGESTED + (1 << 20)).contains(&pending), "{pending}");
     });
+    // A route that is gone refuses nobody.
+    servers[1].signal(Signal::KILL);
+    eventually("the routes are closed", || {
+        (servers[0].get("/routez")["num_routes"] == 0).then_some(())
+    });
+    let mut device = TcpStream::connect(("127.0.0.1", mqtt)).unwrap();
+    device.write_all(b"\x10\x0d\0\x04MQTT\x09\x02\0\0\0\x01d").unwrap();
+    let mut connack = [0; 4];
+    device.read_exact(&mut connack).unwrap();
+    assert_eq!(connack, [0x20, 2, 0, 1], "the CONNECT is read, and its version refused");
 }
