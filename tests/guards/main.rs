@@ -74,6 +74,7 @@ mod stores;
 
 mod system_answers;
 
+mod tiers;
 mod websocket;
 
 mod wide_subscriptions;

@@ -159,10 +159,15 @@ pub fn check_stream(config: &StreamConfig) -> Result<(), ApiError> {
     }
     if let Some(Placement { cluster, tags, preferred: _ }) = placement {
         check_name("placement cluster", cluster)?;
-        check_count("placement tags", tags.len(), MAX_CONFIG_NAMES)?;
-        tags.iter().try_for_each(|tag| check_name("placement tag", tag))?;
+        check_tags(tags)?;
     }
     check_size(config)
+}
+
+/// Checks the tags of a placement or a move.
+pub(super) fn check_tags(tags: &[String]) -> Result<(), ApiError> {
+    check_count("placement tags", tags.len(), MAX_CONFIG_NAMES)?;
+    tags.iter().try_for_each(|tag| check_name("placement tag", tag))
 }
 
 /// Checks the sizes in a consumer's configuration.

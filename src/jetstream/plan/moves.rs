@@ -2,6 +2,7 @@
 //! cancellation.
 
 use super::assignment::{RaftGroup, StreamAssignment, consumer_replicas};
+use super::bounds;
 use super::desired::{among, without};
 use super::placement::Placer;
 use super::planner::Planner;
@@ -122,6 +123,7 @@ impl Planner {
         stream: &StreamAssignment,
         request: MoveRequest,
     ) -> Result<StreamAssignment, ApiError> {
+        bounds::check_tags(&request.tags)?;
         let (peers, own) = stream.group.target();
         let old = match request.server.is_empty() {
             true => peers.first().cloned(),

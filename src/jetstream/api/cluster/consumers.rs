@@ -126,7 +126,8 @@ fn propose_consumer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
     Ok(None)
 }
 
-/// The limits of the tier that a consumer belongs to by its own replicas.
+/// The limits of the tier that a consumer belongs to by its own replicas. Fails if an update would
+/// move the consumer to a full tier.
 fn limits_for(
     account: &AccountJetStream,
     config: &ConsumerConfig,
@@ -135,12 +136,17 @@ fn limits_for(
     let tier = |config: &ConsumerConfig| consumer_replicas(config, &known.stream.config);
     let mut limits = account.tier(tier(config) as i64).ok_or(errors::NO_LIMITS)?.clone();
     if !account.tiers.is_empty() && limits.max_consumers > 0 {
+        let counted =
+            known.consumers.values().filter(|one| consumer_config::is_counted(&one.config));
+        let same = counted.clone().filter(|one| tier(&one.config) == tier(config)).count() as i64;
+        let old = known.consumers.get(consumer_config::name(config));
+        let moves = old.is_some_and(|old| tier(&old.config) != tier(config));
+        if moves && consumer_config::is_counted(config) && same >= limits.max_consumers {
+            return Err(errors::MAXIMUM_CONSUMERS_LIMIT);
+        }
         // The limit is compared with all consumers of the stream, but those of other tiers do not
         // count.
-        let others = known.consumers.values().filter(|one| {
-            consumer_config::is_counted(&one.config) && tier(&one.config) != tier(config)
-        });
-        limits.max_consumers = limits.max_consumers.saturating_add(others.count() as i64);
+        limits.max_consumers = limits.max_consumers.saturating_add(counted.count() as i64 - same);
     }
     Ok(limits)
 }

@@ -105,10 +105,7 @@ pub fn update(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
             }
             let old = old.clone()?;
             metadata::set_stream_level(&mut config);
-            if config.num_replicas > old.num_replicas {
-                stream_config::check_streams(&config, setting)?;
-                stream_config::check_capacity(&config, None, setting)?;
-            }
+            stream_config::check_scaling(&config, &old, setting)?;
             stream_config::check_update(&old, config, setting)
         })
     };

@@ -87,6 +87,26 @@ pub fn check_capacity(
     }
 }
 
+fn changes_tier(config: &StreamConfig, old: &StreamConfig, setting: &Setting<'_>) -> bool {
+    !setting.account.tiers.is_empty() && tier_of(config) != tier_of(old)
+}
+
+/// Checks that the account has room for a stream with its new number of replicas.
+///
+/// # Errors
+/// If a limit would be exceeded.
+pub fn check_scaling(
+    config: &StreamConfig,
+    old: &StreamConfig,
+    setting: &Setting<'_>,
+) -> Result<(), ApiError> {
+    let grows = config.num_replicas > old.num_replicas;
+    if grows || changes_tier(config, old, setting) {
+        check_streams(config, setting)?;
+    }
+    if grows { check_capacity(config, None, setting) } else { Ok(()) }
+}
+
 /// Checks the replicas that a cancellation brings back. The account may have used their room since.
 ///
 /// # Errors
@@ -96,8 +116,7 @@ pub fn check_cancellation(
     old: &StreamConfig,
     setting: &Setting<'_>,
 ) -> Result<(), ApiError> {
-    let changes_tier = !setting.account.tiers.is_empty() && tier_of(config) != tier_of(old);
-    if config.num_replicas > old.num_replicas || changes_tier {
+    if config.num_replicas > old.num_replicas || changes_tier(config, old, setting) {
         check_max_bytes(config, setting.account)?;
         check_streams(config, setting)?;
         check_capacity(config, Some(old), setting)?;

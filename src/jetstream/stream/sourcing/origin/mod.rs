@@ -250,6 +250,10 @@ impl Origin {
             self.listen(&[(&reply, ANSWER)]);
             self.post(posts, self.delete_subject().as_bytes(), &reply, b"", b"");
         });
+        // The wait only serves a warning. Streams that come and go must not pile up their origins.
+        if !self.state.lock().is_durable {
+            return self.stop();
+        }
         self.ctx.tasks.clone().spawn_abortable(async move {
             self.ctx.hub.env.clock().sleep(SILENCE.to_std()).await;
             self.released(&mut self.state.lock(), Some("timed out"));
