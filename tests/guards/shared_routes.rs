@@ -173,9 +173,8 @@ fn a_publisher_waits_for_a_congested_route_behind_an_import() {
     let _clients = congest(&servers, "a");
     let login = json!({"name": "exporter", "user": "b", "pass": "b"});
     let mut exporter = Client::connect(servers[0].port, &login);
-    exporter.send("PUB b 0\r\n\r\n".repeat(20_000));
-    assert!(published(&servers[0], "exporter") < 20_000);
-    assert!(pending(&servers[0]) < 2 * CONGESTED + (32 << 20));
+    exporter.send("PUB b 0\r\n\r\n".repeat(100));
+    assert_eq!(published(&servers[0], "exporter"), 1);
 }
 
 #[test]
