@@ -9,6 +9,7 @@ use super::posts::Dropped;
 use super::return_path::ReturnPath;
 use super::rounds::Rounds;
 use super::service::ClusterStreams;
+use super::slow_link::SlowLink;
 use crate::base::limits::{MAX_CONTROL_LINE, PEER_LINE_FACTOR};
 use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
@@ -47,9 +48,9 @@ pub struct Hub {
     /// When [`Hub::warn_dropped`] may log again; see [`crate::base::Mono`].
     next_warning: AtomicU64,
     /// The route or gateway that was last congested.
-    pub(super) congested_link: ArcSwapOption<Weak<Endpoint>>,
+    pub(super) congested_link: SlowLink,
     /// The one that was last jammed, which a congested one must not hide.
-    pub(super) jammed_link: ArcSwapOption<Weak<Endpoint>>,
+    pub(super) jammed_link: SlowLink,
     /// The server's name, once it has one.
     pub server_name: OnceLock<String>,
     /// The name of its cluster; empty if it is in none.
@@ -107,12 +108,12 @@ impl Hub {
     /// The route or gateway that was last congested, if it still is.
     #[inline]
     pub(super) fn congested_link(&self) -> Option<Arc<Endpoint>> {
-        self.congested_link.load().as_deref()?.upgrade().filter(|link| link.is_congested())
+        self.congested_link.get().filter(|link| link.is_congested())
     }
 
     /// The route or gateway that last had no room for changes of subscriptions, if it still has none.
     pub fn jammed_link(&self) -> Option<Arc<Endpoint>> {
-        let link = self.jammed_link.load().as_deref()?.upgrade()?;
+        let link = self.jammed_link.get()?;
         (link.is_congested() && link.out.is_jammed()).then_some(link)
     }
 
@@ -139,8 +140,8 @@ impl Hub {
             no_match_cache: AtomicBool::new(false),
             peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),
             next_warning: AtomicU64::new(0),
-            congested_link: ArcSwapOption::empty(),
-            jammed_link: ArcSwapOption::empty(),
+            congested_link: SlowLink::default(),
+            jammed_link: SlowLink::default(),
             server_name: OnceLock::new(),
             cluster: ArcSwap::default(),
             other_clusters: ArcSwap::default(),

@@ -24,9 +24,7 @@ use super::hub::Hub;
 use super::kind::Kind;
 use super::websocket::{Carrier, WebsocketSession};
 use crate::base::Mono;
-use crate::base::limits::{
-    LINK_CLOSES, LINK_JAMS, LINK_OVERFLOWS, MAX_PENDING, PEER_PENDING_FACTOR, WRITE_ROUNDS,
-};
+use crate::base::limits::{MAX_PENDING, WRITE_ROUNDS};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::net::Stream;
 use crate::tls::session::TlsSession;
@@ -255,50 +253,8 @@ impl Outbound {
         self.max_pending.load(Ordering::Relaxed) / 4 * 3
     }
 
-    /// The connection is closed when more bytes than this are unwritten. For routes and gateways,
-    /// which all accounts share, that is the last resort.
-    fn closes_at(&self, kind: Kind) -> usize {
-        if kind.is_here() {
-            self.max_pending.load(Ordering::Relaxed)
-        } else if kind.is_shared() {
-            self.congested_at().saturating_mul(LINK_CLOSES)
-        } else {
-            self.congested_at()
-        }
-    }
-
-    fn congested_at(&self) -> usize {
-        let max = self.max_pending.load(Ordering::Relaxed);
-        max.max(MAX_PENDING).saturating_mul(PEER_PENDING_FACTOR)
-    }
-
-    /// See [`Endpoint::is_congested`].
-    pub(super) fn is_congested(&self) -> bool {
-        self.pending() > self.congested_at()
-    }
-
-    /// See [`LINK_OVERFLOWS`].
-    pub(super) fn is_overflowing(&self) -> bool {
-        self.pending() / LINK_OVERFLOWS > self.congested_at()
-    }
-
-    /// See [`LINK_JAMS`].
-    pub(super) fn is_jammed(&self) -> bool {
-        self.pending() / LINK_JAMS > self.congested_at()
-    }
-
-    /// Completes when publishers may go on; see [`Endpoint::is_congested`].
-    pub async fn uncongested(&self) {
-        self.below(self.congested_at()).await;
-    }
-
-    pub(super) fn is_backlogged(&self) -> bool {
-        self.pending() > self.max_pending.load(Ordering::Relaxed)
-    }
-
-    /// Completes when at most `max_pending` bytes are unwritten.
-    pub async fn without_backlog(&self) {
-        self.below(self.max_pending.load(Ordering::Relaxed)).await;
+    pub(super) fn max_pending(&self) -> usize {
+        self.max_pending.load(Ordering::Relaxed)
     }
 
     /// Unwritten bytes.
@@ -396,11 +352,10 @@ impl Outbound {
         parts.iter().for_each(|part| state.append(part));
         self.pending_mirror.store(state.pending, Ordering::Relaxed);
         if endpoint.is_congested() {
-            let link = Some(Arc::new(Arc::downgrade(endpoint)));
             if self.is_jammed() {
-                self.hub.jammed_link.store(link.clone());
+                self.hub.jammed_link.set(endpoint);
             }
-            self.hub.congested_link.store(link);
+            self.hub.congested_link.set(endpoint);
         }
         self.outcome(state.pending)
     }
