@@ -265,7 +265,7 @@ impl Batch {
     ///
     /// # Errors
     /// When the publisher may not publish to the subject; the match result names the mapped one.
-    #[inline]
+    #[inline(always)]
     pub fn admit(
         &mut self,
         by: &Publisher<'_>,
@@ -288,7 +288,7 @@ impl Batch {
     }
 
     /// Finds a message's targets. A weighted mapping picks a destination per message.
-    #[inline]
+    #[inline(always)]
     fn look_up(&mut self, by: &Publisher<'_>, key: &[u8]) -> Rc<Matched> {
         let result = self.cache.lookup(&by.scope, key);
         let result = match result.draw {
@@ -303,12 +303,13 @@ impl Batch {
         result
     }
 
+    #[inline(never)]
     fn check_time(&mut self, by: &Publisher<'_>) {
         self.overdue |= by.hub.env.clock().now() >= by.now.after(LONG_TURN_TIME);
     }
 
     /// Adds an admitted message.
-    #[inline]
+    #[inline(always)]
     pub fn deliver(
         &mut self,
         by: &Publisher<'_>,
@@ -401,7 +402,7 @@ impl Batch {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, by: &Publisher<'_>, publication: &Publication<'_>, result: Rc<Matched>) {
         if !publication.canonical
             && let Err(why) = publication.check()
@@ -433,6 +434,7 @@ impl Batch {
         self.messages.push(message);
     }
 
+    #[inline(always)]
     fn message(&mut self, publication: &Publication<'_>) -> Message {
         let headers = if publication.header_size.is_empty() { 0 } else { HAS_HEADERS };
         let (subject, size) = (publication.subject, publication.payload.len());

@@ -148,7 +148,7 @@ impl Cache {
 
     /// The match result for `subject`. For messages from other servers, queue groups may follow the
     /// subject; see [`split_key`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn lookup(&mut self, scope: &Scope<'_>, subject: &[u8]) -> Rc<Matched> {
         let hash = scope.seed.hash(subject);
         self.lookups += 1;

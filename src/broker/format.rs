@@ -186,7 +186,7 @@ impl Output {
         self.tail(source, message);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn tail(&mut self, source: &Source<'_>, message: &Message) {
         let tail = source.tail(message);
         self.len += tail.len();

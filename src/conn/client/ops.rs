@@ -1,6 +1,6 @@
 //! Handles the operations of a client, except CONNECT.
 
-use super::session::{Caller, State};
+use super::session::{Caller, Leaving, State};
 use crate::base::Mono;
 use crate::base::text::quote;
 use crate::broker::batch::Publisher;
@@ -21,7 +21,9 @@ type Flow = ControlFlow<CloseReason>;
 
 impl Caller {
     /// Handles a `PUB` or `HPUB` whose operation begins at `at` in `data`.
-    #[inline]
+    ///
+    /// Its steps have other callers too, so the compiler inlines them only when it is forced to.
+    #[inline(always)]
     pub(super) fn publish(
         &self,
         state: &mut State,
@@ -52,7 +54,7 @@ impl Caller {
         self.publish_plain(state, batch, &by, data, &publication);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn publish_plain(
         &self,
         state: &State,
@@ -100,7 +102,7 @@ impl Caller {
     }
 
     /// Checks the reply subject of an admitted message.
-    #[inline]
+    #[inline(always)]
     pub(super) fn check_reply(&self, p: &Publication<'_>, result: &Matched, now: Mono) -> Reply {
         if p.reply.is_empty() {
             return Reply::Keep;
@@ -377,10 +379,9 @@ impl Caller {
         state.active = true;
         let max = max.map_or(0, |n| n as u64);
         if self.end_sub(state, batch, sid, max) {
-            let mut under_way = self.hub.rounds.under_way(|id| self.account.hears(id));
-            if !under_way.is_over() {
-                state.leaving = Some(under_way);
-                state.owes_ok = state.verbose;
+            state.leaving = Leaving::Unchecked;
+            if state.verbose && self.must_wait(&mut state.leaving) {
+                state.owes_ok = true;
                 return Flow::Continue(());
             }
         }

@@ -89,9 +89,17 @@ pub(in crate::conn) struct State {
     /// Whether any subscription has a maximum of deliveries.
     pub(super) has_maxima: bool,
     /// Deliveries in progress when the client unsubscribed. Its next operation waits for them.
-    pub(super) leaving: Option<UnderWay>,
+    pub(super) leaving: Leaving,
     /// The `+OK` for the UNSUB also waits for them.
     pub(super) owes_ok: bool,
+}
+
+/// Whether messages may still be on their way to a subscription that has ended.
+pub(super) enum Leaving {
+    No,
+    /// Looking takes a lock of all threads, so consecutive UNSUBs do it once, after the last.
+    Unchecked,
+    Awaits(UnderWay),
 }
 
 /// The reader of a connection.
@@ -155,7 +163,7 @@ impl Session {
             max_sub_tokens: usize::from(options.max_sub_tokens),
             active: false,
             has_maxima: false,
-            leaving: None,
+            leaving: Leaving::No,
             owes_ok: false,
         };
         let who = Caller {
@@ -281,7 +289,7 @@ impl Session {
         let (mut at, mut published, mut flushed) = (0, 0, 0);
         let throttle = self.who.client.throttle();
         while at < data.len() {
-            if self.state.leaving.is_some() && self.waits_to_leave(data[at]) {
+            if !matches!(self.state.leaving, Leaving::No) && self.waits_to_leave(data[at]) {
                 return (at, Some(Turn::Leaving));
             }
             if self.state.awaits_connect && !data[at].eq_ignore_ascii_case(&b'C') {
@@ -370,21 +378,15 @@ impl Session {
     /// Whether the operation that begins with `next` must wait for the deliveries in `leaving`.
     #[cold]
     fn waits_to_leave(&mut self, next: u8) -> bool {
-        if self.state.owes_ok {
-            return true;
-        }
-        if self.state.leaving.as_mut().is_none_or(UnderWay::is_over) {
-            self.state.leaving = None;
-            return false;
-        }
-        // Consecutive UNSUBs wait only once, after the last.
-        !next.eq_ignore_ascii_case(&b'U')
+        self.state.owes_ok
+            || !next.eq_ignore_ascii_case(&b'U') && self.who.must_wait(&mut self.state.leaving)
     }
 
     /// Waits for the deliveries in `leaving`. Other threads are writing them and wait for nothing,
     /// so this ends soon.
     async fn leave(&mut self) {
-        if let Some(under_way) = self.state.leaving.take() {
+        if let Leaving::Awaits(under_way) = std::mem::replace(&mut self.state.leaving, Leaving::No)
+        {
             under_way.over().await;
         }
         if std::mem::take(&mut self.state.owes_ok) {
@@ -437,6 +439,14 @@ impl Session {
 }
 
 impl Caller {
+    /// Whether deliveries that may reach this client are in progress; notes them in `leaving`.
+    pub(super) fn must_wait(&self, leaving: &mut Leaving) -> bool {
+        let mut under_way = self.hub.rounds.under_way(|id| self.account.hears(id));
+        let waits = !under_way.is_over();
+        *leaving = if waits { Leaving::Awaits(under_way) } else { Leaving::No };
+        waits
+    }
+
     /// Reports a parse error to the client and the log, and returns the reason for closing.
     fn refuse(&self, batch: &mut Batch, error: &ParseError) -> CloseReason {
         let client = &self.client;

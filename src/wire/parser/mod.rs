@@ -244,7 +244,7 @@ struct Sizes {
 }
 
 /// The one or two sizes at the front of `s`, if they are valid and a carriage return follows.
-#[inline]
+#[inline(always)]
 fn sizes(s: &[u8], headers: bool) -> Option<Sizes> {
     let (first, digits) = number(s);
     if digits == 0 || digits > args::MAX_SIZE_DIGITS {
