@@ -367,7 +367,8 @@ impl Operator {
             match self.on_disk(directory, move |d, env| d.delete(env, &file)).await {
                 Some(Ok(existed)) => {
                     deleted += 1;
-                    if existed {
+                    // A cache may have evicted the JWT of an account that is still in use.
+                    if existed || !directory.options().full {
                         self.remove(&name).await;
                     }
                 }

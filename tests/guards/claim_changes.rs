@@ -97,3 +97,32 @@ fn monitoring_repeats_only_the_start_of_an_accounts_name() {
     let _client = Client::connect(server.port, &tenant.login(&Key::new(Kind::User)));
     assert_eq!(server.get("/connz?auth=1")["connections"][0]["name_tag"], "n".repeat(256));
 }
+
+#[test]
+fn a_deletion_reaches_an_account_that_the_cache_has_evicted() {
+    let operator = Key::new(Kind::Operator);
+    let [system, tenant] = [Kind::Account; 2].map(Key::new);
+    let limits = r#""limits":{"subs":-1,"payload":-1,"conn":-1}"#;
+    let preload = [&system, &tenant]
+        .map(|key| format!("{}: {}", key.public, operator.issue("account", &key.public, limits)));
+    let cache = tempfile::tempdir().unwrap();
+    let server = Server::start(&format!(
+        "operator: {}\nsystem_account: {}\nresolver {{ type: cache, dir: {:?} }}\nresolver_preload {{ {} }}",
+        operator.issue("operator", &operator.public, ""),
+        system.public,
+        cache.path(),
+        preload.join(", "),
+    ));
+    let [mut admin, mut client] = [&system, &tenant].map(|account| {
+        let fields = r#""bearer_token":true,"subs":-1,"payload":-1"#;
+        let jwt = account.issue("user", &Key::new(Kind::User).public, fields);
+        Client::connect(server.port, &json!({"jwt": jwt}))
+    });
+    // An eviction removes the file, and leaves the account running.
+    std::fs::remove_file(cache.path().join(format!("{}.jwt", tenant.public))).unwrap();
+    let accounts = format!(r#""accounts":["{}"]"#, tenant.public);
+    let deletion = operator.issue("generic", &operator.public, &accounts);
+    let answer = admin.request("$SYS.REQ.CLAIMS.DELETE", "", deletion).json();
+    assert_eq!(answer["data"]["code"], 200, "{answer}");
+    client.expect_closed();
+}
