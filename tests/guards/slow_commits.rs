@@ -207,3 +207,44 @@ fn headers_that_outgrow_an_entry_of_the_log_are_refused() {
         assert_eq!(answer["error"]["err_code"], 10097, "{answer}");
     }
 }
+
+#[test]
+fn a_source_names_the_message_that_holds_it_up() {
+    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = server.client("a");
+    create(&mut client, "O", json!({}));
+    // These headers fit, but not with `Nats-Stream-Source`.
+    let longest = format!("NATS/1.0\r\nFill: {}\r\n\r\n", "x".repeat(65_510));
+    for headers in ["", &longest, ""] {
+        assert!(client.request("O", headers, "").json()["error"].is_null());
+    }
+    create(&mut client, "S", json!({"sources": [{"name": "O"}]}));
+    eventually("it warns", || server.log().contains("of 'O' after sequence 1,").then_some(()));
+    client.api_ok("STREAM.MSG.DELETE.O", &json!({"seq": 2}));
+    eventually("it goes on", || (state(&mut client, "S")["messages"] == 2).then_some(()));
+}
+
+/// Sends 24 MB of reply subjects to a stream that commits nothing, and expects a refusal.
+fn assert_replies_are_bounded(first: &str, others: &str) {
+    let jetstream = JETSTREAM.replace('{', "{ max_buffered_size: 1MB,");
+    let servers = cluster(2, &format!("{jetstream}{ACCOUNTS}"));
+    let mut client = servers[0].client("a");
+    create(&mut client, "S", json!({"num_replicas": 2, "allow_batched": true}));
+    client.move_leader("STREAM", "S", "n1");
+    servers[1].signal(Signal::STOP);
+    let (inbox, sid) = (format!("in.{}", "x".repeat(3000)), client.subscribe("in.>"));
+    client.publish("S", &format!("{inbox}{first}"), "", "");
+    (0..8000).for_each(|_| client.publish("S", &format!("{inbox}{others}"), "", ""));
+    assert_eq!(client.next(sid).json()["error"]["code"], 429);
+    servers[1].signal(Signal::CONT);
+}
+
+#[test]
+fn reply_subjects_count_as_in_flight() {
+    assert_replies_are_bounded("", "");
+}
+
+#[test]
+fn answers_to_the_pings_of_a_fast_batch_count_as_in_flight() {
+    assert_replies_are_bounded(".b.10.ok.1.0.$FI", ".b.10.ok.1.4.$FI");
+}

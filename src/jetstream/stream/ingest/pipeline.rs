@@ -36,6 +36,8 @@ const BATCH_BYTES: usize = 256 << 10;
 const GATHER_BYTES: usize = 16 << 10;
 /// New messages wait once this many bytes are in flight, so that a route's buffer cannot overflow.
 const IN_FLIGHT_BYTES: u64 = 16 << 20;
+/// About the memory of a parked answer besides its text.
+const PARKED_OVERHEAD: usize = 512;
 /// The size at which a new chunk of waiting messages is started.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Bytes that the checks may add to a message: a counter's value, a time to live.
@@ -132,6 +134,8 @@ pub struct Leading {
     in_flight: VecDeque<InFlight>,
     /// The size of the messages in flight, as the store counts it.
     bytes: u64,
+    /// The size of their reply subjects, and of the answers in `parked`.
+    reply_bytes: usize,
     /// The number of messages in flight by the hash of their subject.
     subjects: HashMap<u64, u64>,
     /// The last value in flight of each counter, by the same hash.
@@ -152,6 +156,8 @@ pub struct Leading {
 struct InFlight {
     last_seq: u64,
     bytes: u64,
+    /// Its part of [`Leading::reply_bytes`].
+    reply_bytes: usize,
     subject: u64,
     id: Option<u64>,
 }
@@ -204,6 +210,7 @@ impl Leading {
         self.last_seq = self.last_seq.max(last_seq.saturating_add(1));
         while let Some(one) = self.in_flight.pop_front_if(|one| one.last_seq <= last_seq) {
             self.bytes -= one.bytes;
+            self.reply_bytes -= one.reply_bytes;
             if let Some(count) = self.subjects.get_mut(&one.subject) {
                 *count -= 1;
                 if *count == 0 {
@@ -261,9 +268,12 @@ impl IngestState {
     pub(super) fn park(&mut self, mark: Mark, posts: &mut Posts) {
         let Some(pipeline) = &mut self.pipeline else { return };
         let Some(leading) = &mut pipeline.leading else { return posts.undo(mark) };
-        if let Some(last) = leading.in_flight.back() {
+        if let Some(last) = leading.in_flight.back_mut() {
             let parked = posts.split_off(mark);
             if !parked.is_empty() {
+                let bytes = parked.bytes() + PARKED_OVERHEAD;
+                last.reply_bytes += bytes;
+                leading.reply_bytes += bytes;
                 leading.parked.push_back((last.last_seq, parked));
             }
         }
@@ -435,7 +445,7 @@ impl Turn<'_> {
 
     /// Whether so much is in flight that further messages have to wait.
     pub(super) fn is_congested(&self) -> bool {
-        self.ingest.leading().is_some_and(|leading| leading.bytes >= IN_FLIGHT_BYTES)
+        self.ingest.leading().is_some_and(|it| it.bytes + it.reply_bytes as u64 >= IN_FLIGHT_BYTES)
     }
 
     /// Whether so much is in flight that sources have to begin again. Each has its own window of
@@ -541,7 +551,9 @@ impl Turn<'_> {
             leading.counters.extend(counter.map(|counter| (subject, counter)));
         }
         leading.bytes += bytes;
-        leading.in_flight.push_back(InFlight { last_seq: leading.last_seq, bytes, subject, id });
+        let (last_seq, reply_bytes) = (leading.last_seq, reply.len());
+        leading.reply_bytes += reply_bytes;
+        leading.in_flight.push_back(InFlight { last_seq, bytes, reply_bytes, subject, id });
         if leading.in_flight.len() > HIGH_LAG {
             leading.warn_of_lag(stream, &account.account.name, now_ns);
         }

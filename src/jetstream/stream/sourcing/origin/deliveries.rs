@@ -4,7 +4,7 @@ use super::{Origin, Phase, State};
 use crate::base::Mono;
 use crate::base::limits::{SOURCE_BACKLOG_MAX, SOURCES_BACKLOG_MAX, SOURCES_EARLY_MAX};
 use crate::broker::{Posts, service};
-use crate::jetstream::errors;
+use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::ingest::{
     Incoming, MessageBuffer, QueueLimits, SLOW_TURN, Sourced, delivered,
 };
@@ -258,6 +258,25 @@ impl Origin {
         self.store(state, &mut gathered, now, posts)
     }
 
+    /// Logs why the message after `stored_seq` is not stored. One that is too large holds up all later
+    /// ones until an operator acts: skipping it would lose a work queue's only copy.
+    fn log_refusal(&self, error: &ApiError, stored_seq: u64) {
+        let (hub, origin, name) = (&self.ctx.hub, &self.source.name, &self.stream_name);
+        let lasting =
+            [errors::STREAM_HEADER_EXCEEDS_MAXIMUM, errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM];
+        if lasting.contains(error) && self.account.may_log(hub) {
+            hub.log.warn(format_args!(
+                "JetStream stream '{} > {name}' cannot store its next message of '{origin}' after \
+                 sequence {stored_seq}, and waits until that fits or is deleted there: {error}",
+                self.account.name
+            ));
+        } else {
+            hub.log.debug(format_args!(
+                "Error processing inbound source {origin:?} for '{name}': {error}"
+            ));
+        }
+    }
+
     /// Stores the gathered messages. If the turn is spent first, returns the number of the first
     /// that is left.
     fn store(
@@ -281,11 +300,7 @@ impl Origin {
             }
             Err((failed, error)) => {
                 state.progress = places[failed].0;
-                let name = &stream.name;
-                self.ctx.hub.log.debug(format_args!(
-                    "Error processing inbound source {:?} for '{name}': {error}",
-                    self.source.name
-                ));
+                self.log_refusal(&error, state.progress.stream_seq);
                 self.again(state, now);
                 None
             }
