@@ -361,6 +361,8 @@ pub const MQTT_NAME_MAX: usize = 255;
 pub const MQTT_FILTERS_MAX: usize = 16 * 1024;
 /// Most bytes of all topic filters of an MQTT session. Each change writes them all again.
 pub const MQTT_SESSION_MAX: usize = 2 * 1024 * 1024;
+/// Most bytes of a storage limit that MQTT's messages leave to its sessions.
+pub const MQTT_RESERVE_MAX: u64 = 16 * 1024 * 1024;
 /// Most consumers of an MQTT session. Its record holds the configuration of each.
 pub const MQTT_CONSUMERS_MAX: usize = 16 * 1024;
 /// Most shared subscriptions of an MQTT session. Each ack looks at all of them.

@@ -1,6 +1,7 @@
 //! Tracks the storage used per account and per server, and enforces their limits.
 
 use super::account::AccountContext;
+use crate::base::limits::MQTT_RESERVE_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{StorageType, StreamConfig};
@@ -147,7 +148,9 @@ impl AccountContext {
             }
             return Err(errors::ACCOUNT_RESOURCES_EXCEEDED);
         }
-        if self.ctx.usage.get(storage).saturating_add(grown) > self.server_max(storage) {
+        // As upstream, the last message may exceed the server's limit. It must not take MQTT's reserve.
+        let more = if leaves_reserve(stream) { grown + size } else { grown };
+        if self.ctx.usage.get(storage).saturating_add(more) > self.server_max(stream) {
             if !self.ctx.usage.is_full.swap(true, Ordering::Relaxed) {
                 log.error(format_args!("JetStream {kind} resource limits exceeded for server"));
             }
@@ -158,8 +161,7 @@ impl AccountContext {
 
     /// Bytes by which a stream may grow.
     pub fn room(&self, stream: &StreamConfig) -> u64 {
-        let server =
-            self.server_max(stream.storage).saturating_sub(self.ctx.usage.get(stream.storage));
+        let server = self.server_max(stream).saturating_sub(self.ctx.usage.get(stream.storage));
         server.min(self.account_room(stream).unwrap_or(0))
     }
 
@@ -183,18 +185,30 @@ impl AccountContext {
             StorageType::Memory => limits.max_memory,
         };
         let Ok(max) = u64::try_from(max) else { return Some(u64::MAX) };
+        let max = usable(max, stream);
         Some(match all.tiers.is_empty() {
             true => max.saturating_sub(self.used(0, stream.storage)) / tier as u64,
             false => max.saturating_sub(self.used(tier, stream.storage).div_ceil(tier as u64)),
         })
     }
 
-    fn server_max(&self, storage: StorageType) -> u64 {
+    fn server_max(&self, stream: &StreamConfig) -> u64 {
         let options = self.ctx.options.load();
-        let max = match storage {
+        let max = match stream.storage {
             StorageType::File => options.max_store,
             StorageType::Memory => options.max_memory,
         };
-        u64::try_from(max).unwrap_or(u64::MAX)
+        u64::try_from(max).map_or(u64::MAX, |max| usable(max, stream))
     }
+}
+
+/// Whether a stream holds what MQTT clients publish. Only subscribers remove that, and they cannot
+/// connect without room for their sessions.
+fn leaves_reserve(stream: &StreamConfig) -> bool {
+    matches!(&*stream.name, "$MQTT_msgs" | "$MQTT_qos2in" | "$MQTT_rmsgs")
+}
+
+/// The part of a storage limit up to which a stream takes messages.
+fn usable(max: u64, stream: &StreamConfig) -> u64 {
+    if leaves_reserve(stream) { max - (max / 16).min(MQTT_RESERVE_MAX) } else { max }
 }
