@@ -13,6 +13,10 @@ impl Vacant for VecDeque<u64> {
     const VACANT: &'static Self = &Self::new();
 }
 
+impl Vacant for Vec<Box<[u8]>> {
+    const VACANT: &'static Self = &Self::new();
+}
+
 /// A value that is allocated when it is first borrowed for a change.
 #[derive(Debug, Default)]
 pub struct LazyBox<T>(Option<Box<T>>);

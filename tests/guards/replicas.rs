@@ -2,6 +2,7 @@
 
 use crate::json::{KEY, nested_documents};
 use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
+use rustix::process::Signal;
 use serde_json::json;
 
 #[test]
@@ -79,4 +80,20 @@ fn an_ack_removes_no_message_of_another_consumer() {
         client.api("STREAM.MSG.GET.S", &json!({"seq": 2})).get("error").cloned()
     });
     client.api_ok("STREAM.MSG.GET.S", &json!({"seq": 1}));
+}
+
+#[test]
+fn a_reset_is_confirmed_only_with_a_quorum() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = servers[0].client("a");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 2}));
+    let durable = json!({"durable_name": "C", "ack_policy": "explicit"});
+    client.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": durable}));
+    client.move_leader("CONSUMER", "S.C", "n1");
+    let reset = client.api_ok("CONSUMER.RESET.S.C", &json!({"seq": 5}));
+    assert_eq!(reset["delivered"]["stream_seq"], 4);
+    servers[1].signal(Signal::STOP);
+    let refused = client.api("CONSUMER.RESET.S.C", &json!({"seq": 9}));
+    servers[1].signal(Signal::CONT);
+    assert_eq!(refused["error"]["err_code"], 10008, "{refused}");
 }

@@ -1,6 +1,6 @@
 //! Requests about consumers.
 
-use super::Call;
+use super::{Call, RESET};
 use crate::base::duration::GoDuration;
 use crate::base::json::{self, is_zero};
 use crate::jetstream::common::response::{Answer, success};
@@ -275,12 +275,15 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(2))?;
     let consumer = stream.consumer(&call.name(3))?;
     call.hold.set(Some(consumer.hold()));
-    let reset_seq = consumer.reset(request.seq)?;
-    // The identity lets the client notice a recreated stream.
-    if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {
-        call.answer_with(STREAM_IDENTITY, &stream.identity());
-    }
-    Ok(json::compact(&Reset { info: consumer.info_with_server(), reset_seq }))
+    let own = consumer.clone();
+    let ask = || own.reset_for_client(request.seq);
+    call.answer_with_quorum(RESET, ask, move |call, reset_seq| {
+        // The identity lets the client notice a recreated stream.
+        if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {
+            call.answer_with(STREAM_IDENTITY, &stream.identity());
+        }
+        Ok(json::compact(&Reset { info: consumer.info_with_server(), reset_seq }))
+    })
 }
 
 #[derive(Default, Deserialize)]

@@ -4,17 +4,13 @@
 //! acknowledge newer messages. With this header, it first has a quorum confirm that it still leads.
 
 use super::cluster::ClusterApi;
-use super::{Call, MSG_GET, deliver, messages, resume};
+use super::{Call, MSG_GET, messages};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
 use crate::wire::headers;
-use std::time::Duration;
 
 const HEADER: &[u8] = b"Nats-Read";
 const LINEARIZABLE: &[u8] = b"linearizable";
-
-/// How long a quorum may take; less than the request timeout of clients.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `STREAM.MSG.GET.<stream>`, with or without the header.
 pub(super) fn get(call: &Call<'_>) -> Answer {
@@ -30,25 +26,8 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
         }
         return get_confirmed(call);
     };
-    let ticket = call.account.requests.backlog.admit(call.request);
-    let ticket = ticket.ok_or(errors::STREAM_TOO_MANY_REQUESTS)?;
-    let confirmed = group.confirm_read();
-    let (account, request) = (call.account.clone(), call.request.clone());
-    call.account.ctx.tasks.spawn_abortable(async move {
-        let confirmed = account.ctx.hub.env.clock().timeout(TIMEOUT, confirmed).await;
-        let owner = account.clone();
-        let answer = async move {
-            drop(ticket);
-            let call = Call::new(&owner, &request);
-            let answer = match confirmed {
-                Some(Ok(())) => get_confirmed(&call),
-                _ => Err(errors::CLUSTER_NOT_AVAIL),
-            };
-            deliver(&call, MSG_GET, answer);
-        };
-        resume(&account, answer).await;
-    });
-    call.answer_later(true)
+    let ask = || Ok(((), Some(group.confirm_read())));
+    call.answer_with_quorum(MSG_GET, ask, |call, ()| get_confirmed(call))
 }
 
 /// The response repeats the header, since an upstream leader ignores it.

@@ -13,6 +13,7 @@ mod lists;
 mod messages;
 mod others;
 mod pacer;
+mod quorum;
 mod restore;
 mod snapshot;
 mod spokes;

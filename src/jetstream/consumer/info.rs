@@ -184,9 +184,12 @@ impl Consumer {
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
         let stream = self.stream.upgrade();
         let cluster = self.cluster_info();
-        // A follower reports the committed state.
-        let follows =
-            self.replica().filter(|replica| !replica.leads() && replica.group().is_some());
+        // A follower reports the committed state, and so does a leader whose reset may yet be lost.
+        let is_resetting = self.state.lock().proposals.as_ref().is_some_and(|it| it.is_resetting());
+        let is_follower = !self.leads();
+        let follows = self
+            .replica()
+            .filter(|replica| (is_follower || is_resetting) && replica.group().is_some());
         let applied = follows.as_ref().map(|replica| replica.last_times());
         let committed = follows.map(|replica| replica.committed());
         let state = self.state.lock();
@@ -201,7 +204,7 @@ impl Consumer {
         };
         let (mut num_ack_pending, mut num_redelivered) = core.outstanding();
         // Only the leader knows what is left to deliver.
-        let num_pending = if committed.is_some() { 0 } else { core.left() };
+        let num_pending = if is_follower && committed.is_some() { 0 } else { core.left() };
         let num_deferred = if committed.is_some() { 0 } else { core.num_deferred() };
         if let Some(committed) = committed {
             (delivered, floor) = (committed.delivered, committed.ack_floor);

@@ -217,7 +217,7 @@ impl Consumer {
                 let mut state = self.state.lock();
                 // The deadline outlasts a write for confirmations, which only appends.
                 let is_due = state.save_at.take_if(|at| at.0 as i64 <= now).is_some();
-                let confirm = std::mem::take(&mut state.confirm);
+                let confirm = state.confirm.take();
                 let unsent = state.unsent.take();
                 if !is_due && confirm.is_empty() && unsent.is_empty() {
                     state.saving = false;

@@ -7,6 +7,7 @@
 //! | `core/` | the state machine, without clock, disk and network |
 //! | `turn.rs` | which thread delivers, and for how long |
 //! | `hold.rs` | no deliveries before a client has its answer |
+//! | `reset.rs` | restarting delivery at another sequence |
 //! | `outlet.rs` | sending messages and statuses to clients |
 //! | `arrivals.rs` | pull requests, acknowledgements, answers to flow control |
 //! | `letters.rs` | dead letters as messages, and the answers to them |
@@ -32,6 +33,7 @@ mod letters;
 mod of_stream;
 mod outlet;
 mod replica;
+mod reset;
 mod timers;
 mod turn;
 
@@ -133,7 +135,7 @@ struct State {
     /// The state is kept in memory only.
     volatile: bool,
     /// Reply subjects of acks to confirm once the state is on disk.
-    confirm: Vec<Box<[u8]>>,
+    confirm: LazyBox<Vec<Box<[u8]>>>,
     /// Messages to send once the state is on disk.
     unsent: LazyBox<Posts>,
     /// The percentage of acks sampled for metrics.
@@ -231,7 +233,7 @@ impl Consumer {
             save_at: None,
             saving: false,
             volatile: kept.is_none(),
-            confirm: Vec::new(),
+            confirm: LazyBox::default(),
             unsent: LazyBox::default(),
             sampled: sampled(&config),
             paused: config.pause_until.is_some_and(|until| until.unix_ns() > wall_ns),
@@ -344,43 +346,6 @@ impl Consumer {
     pub fn follow_retention(&self, retention: RetentionPolicy) {
         let state = &mut *self.state.lock();
         state.core.report_done(retention != RetentionPolicy::Limits && state.proposals.is_none());
-    }
-
-    /// Restarts delivery at a stream sequence, or after the ack floor if that is 0. Returns the new
-    /// start. Blocks.
-    ///
-    /// # Errors
-    /// If the deliver policy forbids that sequence, or on an I/O error.
-    pub fn reset(self: &Arc<Self>, seq: u64) -> Result<u64, ApiError> {
-        let stream = self.stream.upgrade().ok_or(errors::STREAM_NOT_FOUND)?;
-        let seq = {
-            let mut state = self.state.lock();
-            let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
-            let messages = &mut *messages;
-            let mut source = Source {
-                store: messages.store.get_mut(),
-                removals: &messages.removals,
-                message: &mut message,
-            };
-            state.core.reset(seq, &mut source).map_err(errors::consumer_invalid_reset)?
-        };
-        self.save_now().map_err(errors::consumer_store_failed)?;
-        retention::enforce(&stream);
-        self.fire_timer_now();
-        Ok(seq)
-    }
-
-    /// Goes back to the ack floor if a mirror or source asks for its consumer again: it has lost the
-    /// messages in flight. Blocks.
-    ///
-    /// # Errors
-    /// On an I/O error.
-    pub fn restart_for_source(self: &Arc<Self>) -> Result<(), ApiError> {
-        let has_delivered = self.state.lock().core.positions().0.consumer_seq > 0;
-        if self.config().sourcing && has_delivered {
-            self.reset(0)?;
-        }
-        Ok(())
     }
 
     /// Unpins a priority group's client.
@@ -577,4 +542,13 @@ fn threshold(config: &ConsumerConfig, rng: &mut crate::base::Rng) -> i64 {
 /// The percentage of acks sampled for metrics.
 fn sampled(config: &ConsumerConfig) -> u64 {
     config.sample_freq.trim_end_matches('%').parse().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    /// Each MQTT subscription with QoS 1 has one, and the allocator's next size is 896 bytes.
+    #[test]
+    fn a_consumer_stays_in_its_size_class() {
+        assert!(size_of::<super::Consumer>() + 2 * size_of::<usize>() <= 768);
+    }
 }

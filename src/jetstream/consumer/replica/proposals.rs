@@ -13,6 +13,7 @@ use crate::store::consumer::codec;
 use hashbrown::HashSet;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use tokio::sync::oneshot;
 
 /// The maximum number of entries in one append entry.
 const BATCH_LEN: usize = 4096;
@@ -29,6 +30,10 @@ pub struct Proposals {
     term: u64,
     /// Outgoing messages, each held until its index is committed.
     parked: VecDeque<(u64, Posts)>,
+    /// The index of the last proposed change of the delivery state.
+    last_update: u64,
+    /// Clients' resets, each reported when its index is committed.
+    resets: VecDeque<(u64, oneshot::Sender<()>)>,
     /// The reply subjects of the pull requests that the followers know of.
     requests: BTreeSet<Box<[u8]>>,
     /// Turns until they are next compared with those that wait.
@@ -37,7 +42,20 @@ pub struct Proposals {
 
 impl Proposals {
     pub(super) fn new(group: Arc<Group>, term: u64, requests: BTreeSet<Box<[u8]>>) -> Box<Self> {
-        Box::new(Self { group, term, parked: VecDeque::new(), requests, skips: 0 })
+        let (parked, resets) = Default::default();
+        Box::new(Self { group, term, parked, last_update: 0, resets, requests, skips: 0 })
+    }
+
+    /// Completes when the reset that was just proposed is committed; fails if the leadership ends first.
+    pub(in crate::jetstream::consumer) fn watch_reset(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.resets.push_back((self.last_update, sender));
+        receiver
+    }
+
+    /// Whether a client's reset is not committed yet.
+    pub(in crate::jetstream::consumer) fn is_resetting(&self) -> bool {
+        !self.resets.is_empty()
     }
 
     /// Sends the messages that waited for these entries. Ignores entries of a later term: they
@@ -52,6 +70,10 @@ impl Proposals {
     pub(super) fn release(&mut self, index: u64, posts: &mut Posts) {
         while let Some((_, parked)) = self.parked.pop_front_if(|(at, _)| *at <= index) {
             posts.append(parked);
+        }
+        while let Some((_, reset)) = self.resets.pop_front_if(|(at, _)| *at <= index) {
+            // The request may have timed out.
+            let _ = reset.send(());
         }
     }
 
@@ -119,6 +141,7 @@ impl Consumer {
         proposals.note_requests(&state.core, &mut entries);
         let output = posts.split_off(mark);
         let index = proposals.propose(&entries, posts).filter(|_| !updates.is_empty());
+        proposals.last_update = index.unwrap_or(proposals.last_update);
         // A repeated acknowledgement has no entry, and must not be confirmed before the first one.
         let before = proposals.parked.back().filter(|_| !output.is_empty());
         match index.or(before.map(|(index, _)| *index)) {
