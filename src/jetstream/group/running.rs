@@ -12,6 +12,8 @@ pub struct Groups {
     by_name: Mutex<BTreeMap<String, Weak<Group>>>,
     /// Catch-up bytes in flight, over all groups.
     pub catch_up_bytes: AtomicUsize,
+    /// The catch-ups that this server serves.
+    pub catch_ups: AtomicUsize,
 }
 
 impl Default for Groups {
@@ -19,6 +21,7 @@ impl Default for Groups {
         Self {
             by_name: Mutex::new(Rank::Leaf, BTreeMap::new()),
             catch_up_bytes: AtomicUsize::new(0),
+            catch_ups: AtomicUsize::new(0),
         }
     }
 }

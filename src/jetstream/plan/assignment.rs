@@ -213,10 +213,13 @@ impl StreamAssignment {
 
     /// The type of the response to a request that changes the stream.
     pub fn update_kind(&self) -> &'static str {
+        if self.is_cancellation() { "stream_cancel_move" } else { "stream_update" }
+    }
+
+    /// Whether its request cancels a move.
+    pub fn is_cancellation(&self) -> bool {
         let asks = |what: &str| self.subject.starts_with(what);
-        let cancels =
-            asks("$JS.API.STREAM.CANCEL_MOVE.") || asks("$JS.API.ACCOUNT.STREAM.CANCEL_MOVE.");
-        if cancels { "stream_cancel_move" } else { "stream_update" }
+        asks("$JS.API.STREAM.CANCEL_MOVE.") || asks("$JS.API.ACCOUNT.STREAM.CANCEL_MOVE.")
     }
 
     /// The request that waits for this assignment.

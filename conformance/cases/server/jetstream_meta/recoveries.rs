@@ -233,7 +233,12 @@ async fn stopped_or_disabled(cx: Cx) {
     assert!(has_state(&servers, 1));
     servers.without_jetstream(2);
     servers.reload(2).await;
-    eventually(PATIENCE, async || !log_dir(&servers, 2, META).exists()).await;
+    if cx.on_upstream() {
+        return eventually(PATIENCE, async || !log_dir(&servers, 2, META).exists()).await;
+    }
+    // docs/deviations.md, meta-log-kept
+    eventually(PATIENCE, async || servers.server(2).json("/jsz").await["disabled"] == true).await;
+    assert!(has_state(&servers, 2));
 }
 
 async fn a_lost_meta_log(cx: Cx) {

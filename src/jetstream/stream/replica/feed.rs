@@ -3,7 +3,7 @@
 use super::catch_up::{POLL, SyncRequest};
 use super::entries::{MESSAGE, Message};
 use super::{Gap, Replica};
-use crate::base::{json, text};
+use crate::base::{Mono, json, text};
 use crate::jetstream::group::Node;
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::PeerId;
@@ -17,6 +17,10 @@ use std::time::Duration;
 const BYTES_MAX: usize = 8 << 20;
 /// The default `max_outstanding_catchup`: the maximum unacked bytes of all catch-ups.
 const TOTAL_BYTES_MAX: usize = 64 << 20;
+/// Without room in that budget, a catch-up sends one part at this interval, or its peer would give up.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// A peer that is silent for this long leaves its part of the budget to the others.
+const SILENCE: Duration = Duration::from_secs(10);
 /// The ack timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -26,34 +30,60 @@ struct Window<'a> {
     /// The last sequence and the size of each.
     parts: VecDeque<(u64, usize)>,
     bytes: usize,
+    /// Those of `bytes` that count against `max_outstanding_catchup`.
+    charged: usize,
+    sent_at: Option<Mono>,
 }
 
-impl Window<'_> {
-    /// One part is always allowed, so that a stalled catch-up does not stop the others.
-    fn has_room(&self) -> bool {
-        let total = usize::try_from(self.node.ctx.options.load().max_catchup).ok();
-        let total = total.filter(|total| *total > 0).unwrap_or(TOTAL_BYTES_MAX);
-        let outstanding = self.node.groups.catch_up_bytes.load(Ordering::Relaxed);
-        self.parts.is_empty() || self.bytes < BYTES_MAX && outstanding < total
+impl<'a> Window<'a> {
+    fn new(node: &'a Node) -> Self {
+        node.groups.catch_ups.fetch_add(1, Ordering::Relaxed);
+        Self { node, parts: VecDeque::new(), bytes: 0, charged: 0, sent_at: None }
     }
 
-    fn sent(&mut self, seq: u64, bytes: usize) {
+    fn budget(&self) -> usize {
+        let total = usize::try_from(self.node.ctx.options.load().max_catchup).ok();
+        total.filter(|total| *total > 0).unwrap_or(TOTAL_BYTES_MAX)
+    }
+
+    /// Catch-ups share the server's budget equally. A part that exceeds one share takes nothing from the others.
+    fn share(&self) -> usize {
+        (self.budget() / self.node.groups.catch_ups.load(Ordering::Relaxed)).clamp(1, BYTES_MAX)
+    }
+
+    fn has_room(&self, now: Mono) -> bool {
+        let outstanding = self.node.groups.catch_up_bytes.load(Ordering::Relaxed);
+        self.bytes < self.share() && outstanding < self.budget()
+            || self.parts.is_empty() && self.sent_at.is_none_or(|at| now.since(at) >= KEEP_ALIVE)
+    }
+
+    fn sent(&mut self, seq: u64, bytes: usize, now: Mono) {
         self.parts.push_back((seq, bytes));
         self.bytes += bytes;
+        self.charged += bytes;
+        self.sent_at = Some(now);
         self.node.groups.catch_up_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.charge_at_most(self.share());
     }
 
     fn acknowledged(&mut self, seq: u64) {
         while let Some((_, bytes)) = self.parts.pop_front_if(|(last, _)| *last <= seq) {
             self.bytes -= bytes;
-            self.node.groups.catch_up_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
+        self.charge_at_most(self.bytes.min(self.share()));
+    }
+
+    fn charge_at_most(&mut self, bytes: usize) {
+        let excess = self.charged.saturating_sub(bytes);
+        self.charged -= excess;
+        self.node.groups.catch_up_bytes.fetch_sub(excess, Ordering::Relaxed);
     }
 }
 
 impl Drop for Window<'_> {
     fn drop(&mut self) {
-        self.acknowledged(u64::MAX);
+        self.charge_at_most(0);
+        self.node.groups.catch_ups.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -105,16 +135,21 @@ impl Replica {
         let Some(node) = self.node.upgrade() else { return Ok(()) };
         let (inbox, clock) = (node.inbox("ACK"), stream.ctx.hub.env.clock());
         let mut acks = node.subscribe_replies(format!("{inbox}.*").as_bytes());
-        let mut window = Window { node: &node, parts: VecDeque::new(), bytes: 0 };
+        let mut window = Window::new(&node);
         let (mut next, last, mut heard_at) =
             (request.first_seq.max(1), request.last_seq, clock.now());
         while self.leads() && !self.is_damaged() {
-            while next <= last && window.has_room() {
+            let now = clock.now();
+            let is_silent = !window.parts.is_empty() && now.since(heard_at) > SILENCE;
+            if is_silent {
+                window.charge_at_most(0);
+            }
+            while next <= last && !is_silent && window.has_room(now) {
                 let (seq, part) = stream.part(next, last).map_err(|e| {
                     stream.repair_after(&e);
                     format!("Error loading message for catchup: {e}")
                 })?;
-                window.sent(seq, part.len());
+                window.sent(seq, part.len(), now);
                 node.send(to, format!("{inbox}.{seq}").as_bytes(), &part);
                 next = seq + 1;
             }
@@ -122,7 +157,7 @@ impl Replica {
             // A stall after the last part counts as done: either only acks were lost, or the peer
             // asks again.
             let first = window.parts.front().filter(|_| !is_stalled || next <= last);
-            let lag = first.map_or(0, |(seq, _)| last + 1 - seq);
+            let lag = (last + 1).saturating_sub(first.map_or(next, |(seq, _)| *seq));
             match self.feeds.lock().get_mut(&request.peer) {
                 Some(feed) if feed.to == to => feed.lag = lag,
                 _ => break,

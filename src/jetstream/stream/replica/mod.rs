@@ -303,10 +303,14 @@ impl Replica {
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
-    /// if this server leads, so the caller must respond. Blocks.
+    /// if the caller must respond, as on the leader. Blocks.
     pub(in crate::jetstream) fn defer_response(&self, assignment: &Arc<StreamAssignment>) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
+            // A move is cancelled because it is stuck, so there may be no next leader.
+            if assignment.is_cancellation() {
+                return false;
+            }
             self.deferred_responses.lock().push((assignment.clone(), false));
         }
         !self.leads()
