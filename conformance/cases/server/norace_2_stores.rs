@@ -21,6 +21,7 @@ crate::cases! {
     library next_of_many_filters => ["TestNoRaceFileStoreMsgLoadNextMsgMultiPerf"],
     library the_state_of_many_subjects => ["TestNoRaceFileStoreWriteFullStateUniqueSubjects"],
     library limits_and_an_older_index => ["TestNoRaceFileStoreMsgLimitsAndOldRecoverState"],
+    library a_new_limit_per_subject => ["server/jetstream_cluster_long_test.go::TestLongFileStoreEnforceMsgPerSubjectLimit"],
     library walked_backwards => ["TestNoRaceStoreReverseWalkWithDeletesPerf"],
     library tombstones_are_written_together => ["TestNoRaceFileStorePurgeExAsyncTombstones"],
     not_applicable "TestNoRaceFileStoreWeakCacheGCRecyclesBuf" => "about weak pointers, cleanups of Go's garbage collector, and which buffers they put into a sync.Pool; here a block's buffers have one owner and end with it",
@@ -296,4 +297,25 @@ fn tombstones_are_written_together() {
     let (purged, of_many) = purge(&mut stream, "foo.C");
     assert_eq!(purged, 500);
     assert!(of_one > 0 && of_many <= of_one + 5, "{of_many} operations, {of_one} for one");
+}
+
+/// A hundredth of the Go test's messages. Its time limit becomes one on the operations of the disk.
+fn a_new_limit_per_subject() {
+    const KEYS: usize = 1000;
+    let config = subjects(&["k.*"]);
+    let mut stream = Stream::new(&config, 1024);
+    let mut newest = vec![0; KEYS];
+    for key in (0..KEYS).chain(numbers(KEYS).take(50 * KEYS).filter(|key| *key >= KEYS / 20)) {
+        newest[key] = stream.put(&format!("k.{key}"), b"");
+    }
+    stream.reopen();
+    let (messages, ..) = stream.span();
+    let config = StreamConfig { max_msgs_per_subject: 1, ..config };
+    let ((), operations) = stream.operations(|it| it.store.update_config(&config, 1).unwrap());
+    assert!(operations < 2 * messages, "{operations} operations for {messages} messages");
+    stream.stays();
+    assert_eq!(stream.span().0, KEYS as u64);
+    for (key, seq) in newest.into_iter().enumerate() {
+        assert_eq!(stream.load(seq).unwrap().subject(), format!("k.{key}").as_bytes());
+    }
 }

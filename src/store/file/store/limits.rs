@@ -12,6 +12,8 @@ use crate::store::stream::{Expired, Filter, NewMessage, StoreError};
 use std::ops::ControlFlow;
 
 const SECOND_NS: i64 = 1_000_000_000;
+/// All messages are read in order if one of this many exceeds its subject's limit.
+const SWEEP_FROM: u64 = 256;
 
 /// A limit; `None` if it is not positive.
 fn limit(value: i64) -> Option<u64> {
@@ -98,14 +100,38 @@ impl FileStore {
     /// Like [`FileStore::enforce_subject`], for all subjects.
     pub(super) fn enforce_subjects(&mut self) -> Result<(), StoreError> {
         let Some(max) = limit(self.config.max_msgs_per_subject) else { return Ok(()) };
-        let mut over = Vec::new();
+        let (mut over, mut excess) = (Vec::new(), 0);
         let _ = self.subjects.try_for_each(Filter::All, |_, subject, state| {
             if state.messages > max {
                 over.push(subject.to_vec());
+                excess += state.messages - max;
             }
             ControlFlow::<()>::Continue(())
         });
+        if excess > self.totals.messages / SWEEP_FROM {
+            self.sweep_subjects(max, excess)?;
+        }
         over.iter().try_for_each(|subject| self.enforce_subject(subject))
+    }
+
+    /// Removes `excess` messages of subjects with more than `max`, in the order of the stream. That
+    /// reads each block once, where the search for each subject's oldest would read it again and again.
+    fn sweep_subjects(&mut self, max: u64, mut excess: u64) -> Result<(), StoreError> {
+        let mut next = self.next_held(0);
+        while let Some(seq) = next.filter(|_| excess > 0) {
+            long_step::count(1);
+            match self.read_subject(seq) {
+                Ok(true) => {}
+                // Its subject is unknown, so a later message might go in its place.
+                Ok(false) | Err(StoreError::BadMessage(_)) => break,
+                Err(e) => return Err(e),
+            }
+            if self.subjects.get(&self.subject).is_some_and(|state| state.messages > max) {
+                excess -= u64::from(self.remove_one(seq, RemovalReason::Replaced)?);
+            }
+            next = self.next_held(seq + 1);
+        }
+        Ok(())
     }
 
     /// Removes the oldest messages if the stream exceeds its limits on messages or bytes.

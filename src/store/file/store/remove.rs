@@ -266,10 +266,11 @@ impl FileStore {
         let mut needed = SeqSet::new();
         let Some(block) = self.blocks.get_mut(at) else { return Ok(needed) };
         let tombstones = block.tombstones(&mut self.disk)?;
-        if !tombstones.is_empty() {
-            // Without this, a removed block might reappear after a crash.
-            self.sync_dir()?;
+        if tombstones.is_empty() {
+            return Ok(needed);
         }
+        // Without this, a removed block might reappear after a crash.
+        self.sync_dir()?;
         // An empty block loses its sequence range on restart, so search all empty blocks too.
         let empty: Vec<usize> = (0..at).filter(|at| self.blocks[*at].messages == 0).collect();
         for (seq, time_ns) in tombstones {
