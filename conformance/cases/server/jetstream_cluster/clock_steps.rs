@@ -93,7 +93,7 @@ impl Asker {
     }
 }
 
-async fn first_message(stream: &Stream) -> Option<(String, String)> {
+pub(super) async fn first_message(stream: &Stream) -> Option<(String, String)> {
     let (mut seen, mut chunk) = (String::new(), [0; 4096]);
     loop {
         let len = stream.read(&mut chunk).await.ok().filter(|len| *len > 0)?;

@@ -47,6 +47,7 @@ mod retention;
 mod rolling;
 mod scaling;
 mod schedules;
+mod simulated;
 pub(crate) mod snapshots;
 mod sources;
 mod stalled_catch_ups;
@@ -97,6 +98,7 @@ crate::collect! {
     rolling,
     scaling,
     schedules,
+    simulated,
     snapshots,
     sources,
     stalled_catch_ups,

@@ -48,6 +48,8 @@ pub enum Fault {
     Io,
     /// `ENOSPC`; a write leaves the first half of its data.
     NoSpace,
+    /// `EACCES`.
+    Denied,
     /// A read returns half of the available data; other operations succeed.
     ShortRead,
     /// This operation and all later ones fail with `EIO` and change nothing.
@@ -200,6 +202,7 @@ impl Disk {
     fn begin_whole(&mut self) -> io::Result<()> {
         match self.begin()? {
             Some(Fault::Io) => Err(rustix::io::Errno::IO.into()),
+            Some(Fault::Denied) => Err(ErrorKind::PermissionDenied.into()),
             Some(Fault::NoSpace) => Err(ErrorKind::StorageFull.into()),
             _ => Ok(()),
         }
@@ -299,6 +302,7 @@ impl CrashFile {
         offset.checked_add(buf.len()).ok_or(ErrorKind::FileTooLarge)?;
         match fault {
             Some(Fault::Io) => Err(rustix::io::Errno::IO.into()),
+            Some(Fault::Denied) => Err(ErrorKind::PermissionDenied.into()),
             Some(Fault::NoSpace) => {
                 file.write(offset, &buf[..buf.len() / 2]);
                 Err(ErrorKind::StorageFull.into())
