@@ -123,18 +123,20 @@ impl Noise {
 
     /// The stored input that a step may make the servers go through, however short it is. Each login
     /// subscribes to all filters of its session, up to their limit. A stream that is deleted or
-    /// updated makes a request for each source, which is four times as long as the source. A ring
-    /// passes its message on for as long as it takes to notice that.
+    /// updated makes a request for each source, which is four times as long as the source. So does
+    /// one whose origins are missing, while time passes. A ring passes its message on
+    /// for as long as it takes to notice that.
     pub fn stored_for(&self, scene: &str, actions: &[Action]) -> usize {
-        let names_stream = |action: &Action| match action {
+        let wakes_sources = |action: &Action| match action {
             Action::Send(_, bytes) => memchr::memmem::find(bytes, b".STREAM.").is_some(),
             Action::Series { subject, .. } => subject.contains(".STREAM."),
+            Action::Wait(_) => true,
             _ => false,
         };
         match scene {
             _ if scene.starts_with("mqtt") => self.session,
             "ring" => 4 * self.sources + text::LARGE,
-            _ if actions.iter().any(names_stream) => 4 * self.sources,
+            _ if actions.iter().any(wakes_sources) => 4 * self.sources,
             _ => 0,
         }
     }
