@@ -21,6 +21,9 @@ const PEAK_PER_BYTE: u64 = 64;
 /// for configurations, so floods do not get it.
 const KEPT: u64 = 48 * MB;
 const KEPT_PER_BYTE: u64 = 64;
+/// Schedules that copy a message can fill the 16 MiB that a stream may have in flight, however small
+/// the input is. Two replicas then hold that in their logs and in their stores.
+const KEPT_BY_SCHEDULES: u64 = 4 * 16 * MB;
 /// CPU time of a step in a debug build, plus a share for each byte of the configurations of streams
 /// and consumers. All other input and output gets a sixteenth of that.
 const WORK: Duration = Duration::from_secs(3);
@@ -138,9 +141,9 @@ fn usage() -> String {
     format!("{sent} bytes took {work} ms of CPU and {peak} MB, of which {kept} MB are in use")
 }
 
-/// The bytes that earn the large share of work.
+/// The bytes that earn the large share of work. One step may delete a stream and create others.
 fn configurations() -> u64 {
-    CONFIGURED.load(Relaxed).max(STORED.load(Relaxed))
+    CONFIGURED.load(Relaxed) + STORED.load(Relaxed)
 }
 
 fn enforce() {
@@ -155,10 +158,11 @@ fn enforce() {
 }
 
 /// Ends the measurements of a step, once the servers are at rest.
-pub fn end() {
+pub fn end(has_schedules: bool) {
     enforce();
     let input = Some(SENT.load(Relaxed)).filter(|sent| *sent <= COUNTED).unwrap_or(0);
-    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(configurations().min(MB)) {
+    let kept = if has_schedules { KEPT + KEPT_BY_SCHEDULES } else { KEPT };
+    if above_start(&LIVE) > kept + KEPT_PER_BYTE * input.max(configurations().min(MB)) {
         report::excess("memory is kept", &usage());
     }
     CONFIGURED.store(CONFIGURED.load(Relaxed).min(COUNTED) * 3 / 4, Relaxed);
