@@ -1,7 +1,8 @@
 //! What one account makes a route's reader do neither closes that route nor stops others' groups.
 
 use crate::kit::{
-    ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, cluster_of, eventually, free_port,
+    ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, cluster_of, eventually,
+    eventually_after, free_port,
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -238,7 +239,10 @@ fn changes_of_subscriptions_wait_before_they_close_a_route() {
             // Enough to close the route. The writes fail once the socket is shut down.
             let _ = (0..6000).try_for_each(|_| (&socket).write_all(change.as_bytes()));
         });
-        eventually("the route is jammed", || (pending(&servers[0]) > 3 * CONGESTED).then_some(()));
+        // A debug build needs about 20 s for that much.
+        eventually_after(PATIENCE, "the route is jammed", || {
+            (pending(&servers[0]) > 3 * CONGESTED).then_some(())
+        });
         let mut device = TcpStream::connect(("127.0.0.1", mqtt)).unwrap();
         device.write_all(b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01d").unwrap();
         eventually("the device is refused", || {

@@ -148,6 +148,7 @@ fn pulls_that_take_several_turns_are_all_answered() {
 fn a_page_of_large_consumers_ends_early() {
     let (_server, mut client) = start("");
     stream(&mut client, "S", json!({"storage": "memory"}));
+    client.stretch_patience(3);
     // Each of these characters takes six bytes when the server writes it.
     let filters = numbered(&format!("#.{}", "<".repeat(4000)), 240);
     for name in numbered("c#", 6) {
