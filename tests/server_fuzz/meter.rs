@@ -21,9 +21,6 @@ const PEAK_PER_BYTE: u64 = 64;
 /// for configurations, so floods do not get it.
 const KEPT: u64 = 48 * MB;
 const KEPT_PER_BYTE: u64 = 64;
-/// Schedules that copy a message can fill the 16 MiB that a stream may have in flight, however small
-/// the input is. Two replicas then hold that in their logs and in their stores.
-const KEPT_BY_SCHEDULES: u64 = 4 * 16 * MB;
 /// CPU time of a step in a debug build, plus a share for each byte of the configurations of streams
 /// and consumers. All other input and output gets a sixteenth of that.
 const WORK: Duration = Duration::from_secs(3);
@@ -158,11 +155,10 @@ fn enforce() {
 }
 
 /// Ends the measurements of a step, once the servers are at rest.
-pub fn end(has_schedules: bool) {
+pub fn end() {
     enforce();
     let input = Some(SENT.load(Relaxed)).filter(|sent| *sent <= COUNTED).unwrap_or(0);
-    let kept = if has_schedules { KEPT + KEPT_BY_SCHEDULES } else { KEPT };
-    if above_start(&LIVE) > kept + KEPT_PER_BYTE * input.max(configurations().min(MB)) {
+    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(configurations().min(MB)) {
         report::excess("memory is kept", &usage());
     }
     CONFIGURED.store(CONFIGURED.load(Relaxed).min(COUNTED) * 3 / 4, Relaxed);

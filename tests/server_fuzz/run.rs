@@ -62,7 +62,7 @@ impl World {
         let bystanders = Box::pin(Bystanders::arrive(&network)).await;
         // While a cluster forms, it closes duplicate routes.
         nodes.iter().for_each(|node| node.log.clear());
-        meter::end(false);
+        meter::end();
         Self { network, nodes, bystanders, noisy: BTreeMap::new(), strangers: VecDeque::new() }
     }
 
@@ -82,7 +82,7 @@ impl World {
             self.bystanders.speak().await;
             let is_at_rest = self.come_to_rest().await;
             let mut is_well = self.bystanders.have_heard().await;
-            meter::end(actions.iter().any(schedules_copies));
+            meter::end();
             let is_last = !is_at_rest || number == STEPS;
             if is_well && (is_last || number % STEPS_PER_REVIEW == 0) {
                 is_well = self.bystanders.are_served().await;
@@ -153,11 +153,6 @@ impl World {
             Action::Wait(time) => time::pass(*time).await,
         }
     }
-}
-
-fn schedules_copies(action: &Action) -> bool {
-    let Action::Series { letter, .. } = action else { return false };
-    memchr::memmem::find(&letter.headers, b"Nats-Schedule-Source").is_some()
 }
 
 async fn series(peer: &Peer, subject: &str, letter: &Letter, count: usize) {
