@@ -2,10 +2,11 @@
 
 use crate::client::Client;
 use crate::context::{Checked, PATIENCE, SECOND, Sim};
-use crate::ensure;
-use crate::family::Keeps;
+use crate::family::{Family, Keeps};
+use crate::node::Node;
 use crate::plan::{Drill, Fault};
 use crate::workloads::User;
+use crate::{ensure, planned};
 use nats_server::base::fs::CrashFs;
 use nats_server::base::sim::Death;
 use serde_json::json;
@@ -23,6 +24,8 @@ pub async fn before_verifying(sim: &Rc<Sim>) -> Checked {
     match sim.plan.drill {
         Some(Drill::HandOver) => hand_over(sim).await,
         Some(Drill::Replace) => replace(sim).await,
+        Some(Drill::StaleReplica) => stale_replica(sim).await,
+        Some(Drill::MissedDeletion) => missed_deletion(sim).await,
         Some(Drill::Blackout) => blackout(sim).await,
         _ => Ok(()),
     }
@@ -31,6 +34,7 @@ pub async fn before_verifying(sim: &Rc<Sim>) -> Checked {
 /// Runs the plan's drill, if it leaves the cluster broken.
 pub async fn at_last(sim: &Rc<Sim>) -> Checked {
     match sim.plan.drill {
+        Some(Drill::PlannedWork) => planned::drill(sim).await,
         Some(Drill::Rollback) => rollback(sim).await,
         Some(Drill::UnknownEntry) => unknown_entry(sim).await,
         _ => Ok(()),
@@ -40,11 +44,35 @@ pub async fn at_last(sim: &Rc<Sim>) -> Checked {
 /// A server that stops in an orderly way has handed its streams to other leaders.
 async fn hand_over(sim: &Rc<Sim>) -> Checked {
     sim.world.count("drill: hand-over");
-    let node = sim.pick(&sim.nodes);
+    let node = some_leader(sim).await.unwrap_or_else(|| sim.pick(&sim.nodes));
     if sim.loses_data(Fault::Stop) {
         sim.lose_data_of(node);
     }
-    node.stop(sim, sim.one_in(2)).await?;
+    // A connection loses its last output only if input meets its close, so the routes must be busy.
+    for family in sim.families().iter().filter(|family| family.is_replicated()) {
+        for _ in 0..4 {
+            let mut user = User::new(sim, family);
+            user.client.avoids_leaf = true;
+            sim.spawn(async move |_| {
+                let mut rounds = 0..10;
+                while rounds.next().is_some() && user.publish(1, SECOND).await?.is_ok() {}
+                Ok(())
+            });
+        }
+    }
+    let latency = sim.plan.world.network.usual;
+    for _ in 0..2 * sim.nodes.len() {
+        sim.spawn(async move |sim| {
+            let mut monitor = Client::system(&sim);
+            for _ in 0..20 {
+                monitor.publish("$SYS.REQ.SERVER.PING.IDZ", "", "", b"").await;
+                sim.sleep(sim.up_to(2 * latency)).await;
+            }
+            Ok(())
+        });
+    }
+    sim.sleep(10 * latency).await;
+    node.stop(sim, sim.one_in(4)).await?;
     sim.all_serve(HAND_OVER_MAX, "slow hand-over").await?;
     if sim.loses_data(Fault::Stop) {
         sim.lose_data_of(node);
@@ -53,11 +81,21 @@ async fn hand_over(sim: &Rc<Sim>) -> Checked {
     Ok(())
 }
 
+/// The server that leads one of the replicated streams.
+async fn some_leader(sim: &Rc<Sim>) -> Option<&Node> {
+    let family = sim.families().into_iter().find(|family| family.is_replicated())?;
+    let request = format!("STREAM.INFO.{}", family.origin().name);
+    let info = Client::new(sim).api(&request, &json!(null)).await.ok()?;
+    sim.nodes.iter().find(|node| info["cluster"]["leader"] == node.name())
+}
+
 /// A server that is removed, and returns empty under its name, is added again.
 async fn replace(sim: &Rc<Sim>) -> Checked {
     sim.world.count("drill: replace");
     let (node, mut system) = (sim.pick(&sim.nodes), Client::system(sim));
     sim.is_quiet.set(true);
+    // A last message could reach the empty successor of an only copy, which is given up only below.
+    sim.sleep(4 * SECOND).await;
     node.process().die(Death::Kill);
     node.host.replace_disk(CrashFs::default());
     let request = json!({"peer": node.name()});
@@ -82,6 +120,50 @@ async fn replace(sim: &Rc<Sim>) -> Checked {
     sim.within(PATIENCE, "not added again", is_member).await?;
     sim.lose_data_of(node);
     sim.is_quiet.set(false);
+    Ok(())
+}
+
+/// A replica that is behind and one with an empty disk wait for the third, which has the messages.
+async fn stale_replica(sim: &Rc<Sim>) -> Checked {
+    let of_three = |family: Rc<Family>| {
+        let peers = family.origin().peers.borrow().clone().filter(|_| family.is_replicated())?;
+        let nodes = sim.nodes.iter().filter(|node| peers.iter().any(|peer| peer == node.name()));
+        Some((<[&Node; 3]>::try_from(nodes.collect::<Vec<_>>()).ok()?, family))
+    };
+    let Some((mut nodes, family)) = sim.families().into_iter().find_map(of_three) else {
+        return Ok(());
+    };
+    sim.world.count("drill: stale replica");
+    nodes.rotate_left(sim.world.below(3) as usize);
+    let [stale, wiped, whole] = nodes;
+    stale.process().die(Death::Kill);
+    User::new(sim, &family).publish_within(PATIENCE, "majority does not serve").await?;
+    whole.process().die(Death::Kill);
+    wiped.process().die(Death::Kill);
+    wiped.host.replace_disk(CrashFs::default());
+    sim.lose_data_of(wiped);
+    sim.sleep(SECOND).await;
+    stale.start(sim);
+    wiped.start(sim);
+    sim.sleep(30 * SECOND).await;
+    whole.start(sim);
+    Ok(())
+}
+
+/// A server that was down while its streams were replaced, and learns of that only from snapshots,
+/// keeps nothing of them.
+async fn missed_deletion(sim: &Rc<Sim>) -> Checked {
+    sim.world.count("drill: missed deletion");
+    let absent = sim.pick(&sim.nodes);
+    absent.process().die(Death::Kill);
+    sim.families().iter().for_each(|family| family.lose(sim));
+    sim.sleep(15 * SECOND).await;
+    for node in sim.nodes.iter().filter(|node| node.name() != absent.name()) {
+        node.stop(sim, false).await?;
+        node.start(sim);
+    }
+    sim.sleep(sim.up_to(10 * SECOND)).await;
+    absent.start(sim);
     Ok(())
 }
 

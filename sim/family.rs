@@ -188,18 +188,19 @@ impl Family {
         client: &mut Client,
         stream: &Stream,
     ) -> Result<Vec<String>, String> {
-        let name = &stream.name;
+        let (name, wanted) = (&stream.name, stream.replicas.get());
         if self.consumed().is_some_and(|consumed| consumed.index == stream.index) {
-            members(client, &format!("CONSUMER.INFO.{name}.{CONSUMER}"), stream).await?;
+            members(client, &format!("CONSUMER.INFO.{name}.{CONSUMER}"), wanted).await?;
         }
-        members(client, &format!("STREAM.INFO.{name}"), stream).await
+        members(client, &format!("STREAM.INFO.{name}"), wanted).await
     }
 }
 
-async fn members(
+/// The servers in the answer to an info request, the leader first, once `wanted` have settled.
+pub async fn members(
     client: &mut Client,
     request: &str,
-    stream: &Stream,
+    wanted: usize,
 ) -> Result<Vec<String>, String> {
     let info = client.api(request, &Value::Null).await.map_err(|e| format!("{request}: {e:?}"))?;
     if let [only] = &client.sim.nodes[..] {
@@ -209,7 +210,7 @@ async fn members(
     let followers = cluster["replicas"].as_array().map_or(&[][..], Vec::as_slice);
     let current = followers.iter().filter(|peer| peer["current"] == true).map(|peer| &peer["name"]);
     let names = std::iter::once(&cluster["leader"]).chain(current).filter_map(Value::as_str);
-    let (names, wanted) = (names.map(str::to_owned).collect::<Vec<_>>(), stream.replicas.get());
+    let names: Vec<_> = names.map(str::to_owned).collect();
     match cluster["desired"].is_null() && names.len() == wanted && followers.len() + 1 == wanted {
         true => Ok(names),
         false => Err(format!("{request} shows no {wanted} settled replicas: {cluster}")),

@@ -13,6 +13,7 @@ mod mqtt;
 mod node;
 mod operator;
 mod plan;
+mod planned;
 mod rates;
 mod run;
 mod search;

@@ -150,9 +150,6 @@ impl Node {
 
     /// Fails if one of its replicas knows no leader. Such a replica counts as healthy.
     pub async fn knows_leaders(&self, sim: &Sim) -> Result<(), String> {
-        fn list(value: &Value) -> impl Iterator<Item = &Value> {
-            value.as_array().into_iter().flatten()
-        }
         let jsz = self.get(sim, "/jsz?acc=APP&consumers=true").await?;
         let streams = list(&jsz["account_details"][0]["stream_detail"]);
         let mut all = streams.flat_map(|stream| list(&stream["consumer_detail"]).chain([stream]));
@@ -173,6 +170,11 @@ impl Node {
         let fields = ["first_seq", "last_seq", "messages"];
         Ok(stream.map(|stream| fields.map(|field| stream["state"][field].as_u64().unwrap_or(0))))
     }
+}
+
+/// The items of a JSON array, which may be absent.
+pub fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
 }
 
 async fn start_server(env: Env, config: &str) -> Result<Server, String> {

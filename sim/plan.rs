@@ -70,9 +70,12 @@ pub enum Shape {
 pub enum Drill {
     HandOver,
     Replace,
+    StaleReplica,
+    MissedDeletion,
     Blackout,
     Rollback,
     UnknownEntry,
+    PlannedWork,
 }
 
 #[derive(Clone, Debug)]
@@ -191,6 +194,13 @@ impl Plan {
         let drills = [HandOver, HandOver, Replace, Blackout, Blackout, Rollback, UnknownEntry];
         let drill = pick(rng, &drills);
         plan.drill = (rng.below(2) == 0 && plan.allows(drill)).then_some(drill);
+        if plan.drill.is_none() && plan.allows(PlannedWork) && rng.below(3) == 0 {
+            plan.drill = Some(PlannedWork);
+        }
+        if plan.drill.is_none() && plan.allows(StaleReplica) {
+            plan.drill = Some(StaleReplica);
+        }
+        plan.focus(seed);
         if plan.has_mqtt || !plan.extensions.is_empty() || plan.has_rates {
             plan.spare_only_copies();
         }
@@ -199,6 +209,46 @@ impl Plan {
             plan.replicas = vec![servers.min(3)];
         }
         plan
+    }
+
+    /// Gives some seeds combinations that free draws seldom reach.
+    fn focus(&mut self, seed: u64) {
+        match seed % 24 {
+            _ if self.servers == 1 => return,
+            // Busy consumers in a power cut on all servers.
+            5 => {
+                self.shapes = vec![Shape::Log, Shape::WorkQueue, Shape::Interest];
+                self.sync_interval = Some(Duration::from_secs(2));
+                self.publish_pause = Duration::from_millis(200);
+                (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::Blackout));
+            }
+            // Busy mirrors and sources change their groups.
+            21 => {
+                self.shapes = vec![Shape::Mirrored, Shape::Sourced, Shape::SourcingQueue];
+                self.changes = vec![Change::Scale, Change::Scale, Change::StepDown];
+                (self.publish_pause, self.change_pause) =
+                    (Duration::from_millis(100), Duration::from_secs(2));
+                // Slow syncs prolong the election of a new group.
+                (self.sync_time, self.length) =
+                    (Duration::from_millis(25), Duration::from_secs(20));
+                return;
+            }
+            9 => (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::MissedDeletion)),
+            14 if self.servers == 3 => {
+                (self.shapes, self.changes) = (vec![Shape::Log], vec![Change::StepDown]);
+                (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::Rollback));
+            }
+            // A consumer is replaced while a server is down, and a snapshot hides that.
+            17 => {
+                (self.shapes, self.changes) = (vec![Shape::Log], vec![Change::RecreateConsumer]);
+                self.length = Duration::from_secs(20);
+                (self.faults, self.meta_compact) = (vec![Fault::Kill, Fault::Stop], 2);
+                (self.change_pause, self.fault_time) =
+                    (Duration::from_secs(5), Duration::from_secs(45));
+            }
+            _ => return,
+        }
+        (self.replicas, self.in_memory) = (vec![3], false);
     }
 
     /// The streams of MQTT and of extensions cannot be given up like a family, so no fault may take
@@ -226,8 +276,11 @@ impl Plan {
             Drill::Blackout => {
                 !self.in_memory && self.sync_interval.is_some_and(|it| it.as_secs() < 10)
             }
+            // The meta group needs a leader while two servers are of no use.
+            Drill::StaleReplica => !self.in_memory && self.servers == 5,
+            Drill::MissedDeletion => !self.in_memory,
             Drill::Rollback => !self.in_memory && self.servers == 3,
-            Drill::HandOver | Drill::Replace | Drill::UnknownEntry => true,
+            Drill::HandOver | Drill::Replace | Drill::UnknownEntry | Drill::PlannedWork => true,
         }
     }
 }

@@ -37,6 +37,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     let floods = sim.plan.has_rates.then(|| Floods::start(sim));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
+    sim.spawn(faults::watch_predecessors);
     sim.sleep(sim.plan.length).await;
     check_majority(sim).await?;
     sim.enter(Phase::Healed);

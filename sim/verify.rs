@@ -2,8 +2,10 @@
 
 use crate::context::{Checked, PATIENCE, SECOND, Sim};
 use crate::ensure;
-use crate::family::{Keeps, Stream, mark};
+use crate::family::{CONSUMER, Keeps, Stream, mark};
 use crate::ledger::KEYS;
+use crate::node::list;
+use crate::plan::{Change, Shape};
 use crate::workloads::User;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -13,6 +15,9 @@ use std::time::Duration;
 pub async fn verify(sim: &Rc<Sim>) -> Checked {
     for family in sim.families() {
         let mut user = User::new(sim, &family);
+        if family.shape == Shape::SourcingQueue && sim.plan.changes.contains(&Change::Scale) {
+            user.lead_by_new_replica(&family.streams[1]).await?;
+        }
         // A replica may look fine as a follower, and show what it lacks as the leader.
         for stream in &family.streams {
             for peer in user.peers(stream).await? {
@@ -27,7 +32,28 @@ pub async fn verify(sim: &Rc<Sim>) -> Checked {
         family.ledger.borrow().check_swaps()?;
         family.ledger.borrow().check_copy_order()?;
     }
+    sim.within(PATIENCE, "foreign consumer", async || same_consumers(sim).await).await?;
     sim.within(PATIENCE, "deleted data stays", async || remains(sim)).await
+}
+
+/// Complains if the replicas of a family's consumer are of different incarnations.
+async fn same_consumers(sim: &Sim) -> Result<(), String> {
+    let mut times = BTreeMap::new();
+    for node in &sim.nodes {
+        let jsz = node.get(sim, "/jsz?acc=APP&consumers=true").await?;
+        let streams = list(&jsz["account_details"][0]["stream_detail"]);
+        let consumers = streams.flat_map(|stream| list(&stream["consumer_detail"]));
+        for consumer in consumers.filter(|consumer| consumer["name"] == CONSUMER) {
+            let (stream, created) = (&consumer["stream_name"], &consumer["created"]);
+            let other = times.entry(stream.to_string()).or_insert_with(|| created.clone());
+            if other != created {
+                return Err(format!(
+                    "the consumer of {stream} was created at {other} and {created}"
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Complains about a file with messages of a deleted family.
@@ -72,6 +98,23 @@ impl User {
     async fn peers(&mut self, stream: &Stream) -> Checked<Vec<String>> {
         let Self { sim, client, family } = self;
         sim.within(PATIENCE, "unsettled", async || family.placement(client, stream).await).await
+    }
+
+    /// Makes a replica the leader of an idle stream that knows it only from a snapshot.
+    async fn lead_by_new_replica(&mut self, stream: &Stream) -> Checked {
+        let (sim, what) = (self.sim.clone(), format!("STREAM.UPDATE.{}", stream.name));
+        self.family.was_single.set(true);
+        for replicas in [1, sim.plan.servers.min(3)] {
+            stream.replicas.set(replicas);
+            let update = async || {
+                let answer = self.client.settle(&what, &stream.config()).await;
+                answer.map_err(|(_, text)| format!("{what} is refused: {text}"))
+            };
+            sim.within(PATIENCE, "unsettled", update).await?;
+            let last = self.peers(stream).await?.pop().expect("a stream has a server");
+            self.make_leader(stream, &last).await?;
+        }
+        Ok(())
     }
 
     async fn make_leader(&mut self, stream: &Stream, peer: &str) -> Checked {

@@ -159,6 +159,12 @@ impl Checker {
         self.publish.allow.is_some() || self.publish.deny.is_some()
     }
 
+    /// Whether the user has a `deny` list.
+    #[inline]
+    pub(crate) fn has_denials(&self) -> bool {
+        self.publish.deny.is_some() || self.subscribe.deny.is_some()
+    }
+
     /// Whether publishing to `subject` is explicitly denied. Some kinds of connections need certain
     /// subjects to work, and only this is checked for them.
     pub fn denies_publish(&self, subject: &[u8]) -> bool {

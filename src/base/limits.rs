@@ -117,11 +117,11 @@ pub const ADDED_HEADERS_MAX: usize = 64 * 1024;
 pub const PEER_PENDING_FACTOR: usize = 4;
 /// With this many times as much, a route or gateway *overflows*: it drops accounts' messages.
 pub const LINK_OVERFLOWS: usize = 2;
-/// With this many times as much, it is *jammed*: whoever changes subscriptions waits. No account's
-/// messages reach this mark, so they hold up nobody else's subscriptions.
+/// With this many times as much, it is *jammed*: whoever changes subscriptions waits, and replication
+/// is dropped. No account's messages reach this mark, so they cause neither for anybody else.
 pub const LINK_JAMS: usize = 3;
-/// With this many times as much, it is closed. That bounds what can neither wait nor be dropped,
-/// such as replication to a server that does not keep up.
+/// With this many times as much, and the lines of all subscriptions, it is closed. That bounds what
+/// can neither wait nor be dropped, such as the system account's events for a server that reads nothing.
 pub const LINK_CLOSES: usize = 4;
 /// Memory for the requests from other accounts that one account's services have yet to answer,
 /// bytes. Beyond it, the oldest requests of the accounts that have the most are forgotten.
@@ -130,6 +130,8 @@ pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
 /// bytes. Further ones are dropped. Accounts without JetStream have as much for requests to its
 /// API.
 pub const QUEUED_PER_ACCOUNT: usize = 16 * 1024 * 1024;
+/// Most accounts whose requests to the system service are answered at the same time.
+pub const SYSTEM_WORKERS_MAX: usize = 4;
 /// Memory for each of the system account's own two queues of requests, bytes.
 pub const QUEUED_FOR_SYSTEM: usize = 64 * 1024 * 1024;
 /// Memory for an account's recent subscriptions on a server with gateways, and as much for the
@@ -213,6 +215,9 @@ pub const MAX_PATTERN_TOKENS: usize = 4096;
 pub const FREE_PATTERN_TOKENS: usize = 32;
 /// Most further tokens in all of an account's. Each takes about 280 bytes, unless patterns begin alike.
 pub const MAX_ACCOUNT_PATTERN_TOKENS: usize = 256 << 10;
+/// Once a message has matched this many subscriptions of an importing account, that account's
+/// further stream imports miss it. Overlapping imports would each list them again.
+pub const OVERLAPPING_MATCHES_MAX: usize = 256 << 10;
 
 // JetStream
 
@@ -305,6 +310,8 @@ pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
 pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
 /// The most bytes that the sources of a replicated stream may have proposed and not yet stored.
 pub const MAX_SOURCED_IN_FLIGHT: u64 = 256 << 20;
+/// The most bytes of a stream's acks and republished messages that may wait for a sync.
+pub const MAX_PARKED_BYTES: usize = 128 << 20;
 /// Longest message of a replicated stream in files, and longest forwarded proposal, bytes. With
 /// what else an entry of a Raft log holds, it must fit into one record of 32 MiB.
 pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);
@@ -327,6 +334,19 @@ pub const MAX_HELD_READS: usize = 128 << 20;
 /// Bytes of memory that an account may always use to detect duplicates. If its storage limit is
 /// higher, that applies.
 pub const RESERVED_ID_BYTES: usize = 16 << 20;
+/// Bytes of memory that the subjects of an account's streams in files may always take. If its storage
+/// limits together are higher, they apply.
+pub const RESERVED_SUBJECT_BYTES: usize = 16 << 20;
+/// The same for the pending messages of its consumers, each of which counts as [`PENDING_COST`].
+pub const RESERVED_PENDING_BYTES: usize = 16 << 20;
+/// About the memory of a pending message, bytes.
+pub const PENDING_COST: usize = 64;
+/// Pending messages that each consumer may always have, and that do not count.
+pub const FREE_PENDING: usize = 1024;
+/// Like [`RESERVED_SUBJECT_BYTES`], for an account's Raft logs in memory and cached entries.
+pub const RESERVED_LOG_BYTES: usize = 64 << 20;
+/// Beyond that, each group keeps this many bytes of either.
+pub const SHORT_LOG_BYTES: usize = 512 << 10;
 
 /// The messages that wait for an account's streams may always take this many times the bytes that
 /// may wait for one stream.

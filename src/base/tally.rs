@@ -42,6 +42,16 @@ impl Held {
         self.tally.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
     }
 
+    /// The bytes of all holders.
+    pub fn of_all(&self) -> usize {
+        self.tally.bytes()
+    }
+
+    /// The bytes of the other holders.
+    pub fn of_others(&self) -> usize {
+        self.of_all().saturating_sub(self.bytes)
+    }
+
     /// Replaces the holder's bytes.
     pub fn set(&mut self, bytes: usize) {
         if bytes != self.bytes {

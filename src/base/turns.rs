@@ -2,6 +2,7 @@
 //!
 //! Each owner of items has a lane of bounded size, and the lanes take turns. So an owner with many
 //! items delays another by one of them, and only loses its own.
+//! With several workers, each serves another owner.
 
 use super::lock::{Mutex, Rank};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,6 +23,7 @@ pub enum Pushed {
 pub struct Turns<T> {
     waiting: Mutex<Waiting<T>>,
     lane_bytes: usize,
+    workers_max: usize,
 }
 
 #[derive(Debug)]
@@ -30,9 +32,9 @@ struct Waiting<T> {
     lanes: BTreeMap<String, Lane<T>>,
     /// Their owners, in the order of their turns.
     order: VecDeque<String>,
-    busy: bool,
-    /// The worker has taken an item.
-    taken: bool,
+    workers: usize,
+    /// The owners of the items that workers have taken.
+    served: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -45,14 +47,19 @@ struct Lane<T> {
 impl<T> Turns<T> {
     /// An empty queue. A lane takes items until it holds `lane_bytes`.
     pub fn new(lane_bytes: usize) -> Self {
-        let (lanes, order) = Default::default();
-        let waiting = Waiting { lanes, order, busy: false, taken: false };
-        Self { waiting: Mutex::new(Rank::Leaf, waiting), lane_bytes }
+        Self::with_workers(lane_bytes, 1)
+    }
+
+    /// Like [`Turns::new`], for several workers. They must use [`Turns::pop_after`].
+    pub fn with_workers(lane_bytes: usize, workers_max: usize) -> Self {
+        let (lanes, order, served) = Default::default();
+        let waiting = Waiting { lanes, order, workers: 0, served };
+        Self { waiting: Mutex::new(Rank::Leaf, waiting), lane_bytes, workers_max }
     }
 
     /// Adds an item that holds `bytes` of memory besides its own.
     pub fn push(&self, owner: &str, item: T, bytes: usize) -> Pushed {
-        let Waiting { lanes, order, busy, .. } = &mut *self.waiting.lock();
+        let Waiting { lanes, order, workers, served } = &mut *self.waiting.lock();
         let bytes = bytes + size_of::<T>();
         match lanes.get_mut(owner) {
             Some(lane) if lane.bytes >= self.lane_bytes => return Pushed::Refused,
@@ -63,43 +70,60 @@ impl<T> Turns<T> {
             None => {
                 lanes.insert(owner.to_owned(), Lane { items: [(item, bytes)].into(), bytes });
                 order.push_back(owner.to_owned());
+                if *workers < self.workers_max && !served.iter().any(|it| it == owner) {
+                    *workers += 1;
+                    return Pushed::MustWork;
+                }
             }
         }
-        if std::mem::replace(busy, true) { Pushed::Waits } else { Pushed::MustWork }
+        Pushed::Waits
     }
 
-    /// The next item. `None` ends the caller's turn as the worker.
+    /// The next item. `None` ends the caller's turn as the only worker.
     pub fn pop(&self) -> Option<T> {
         let mut waiting = self.waiting.lock();
-        let next = waiting.next();
-        waiting.busy = next.is_some();
-        waiting.taken = next.is_some();
-        next
+        waiting.served.clear();
+        waiting.next_or_end()
+    }
+
+    /// Like [`Turns::pop`], for one of several workers. It keeps the `owner` of its last item.
+    pub fn pop_after(&self, owner: &mut Option<String>) -> Option<T> {
+        let mut waiting = self.waiting.lock();
+        waiting.served.retain(|served| Some(served) != owner.as_ref());
+        waiting.next_or_end().inspect(|_| *owner = waiting.served.last().cloned())
     }
 
     /// How many items wait, and how many are in progress.
     pub fn length(&self) -> (usize, usize) {
         let waiting = self.waiting.lock();
-        (waiting.lanes.values().map(|lane| lane.items.len()).sum(), usize::from(waiting.taken))
+        (waiting.lanes.values().map(|lane| lane.items.len()).sum(), waiting.served.len())
     }
 
     /// Whether the queue is empty and no thread is draining it.
     pub fn is_idle(&self) -> bool {
-        !self.waiting.lock().busy
+        self.waiting.lock().workers == 0
     }
 }
 
 impl<T> Waiting<T> {
+    fn next_or_end(&mut self) -> Option<T> {
+        let next = self.next();
+        self.workers = self.workers.saturating_sub(usize::from(next.is_none()));
+        next
+    }
+
     fn next(&mut self) -> Option<T> {
-        let owner = self.order.pop_front()?;
+        let at = self.order.iter().position(|owner| !self.served.contains(owner))?;
+        let owner = self.order.remove(at)?;
         let lane = self.lanes.get_mut(&owner)?;
         let (item, bytes) = lane.items.pop_front()?;
         lane.bytes -= bytes;
         if lane.items.is_empty() {
             self.lanes.remove(&owner);
         } else {
-            self.order.push_back(owner);
+            self.order.push_back(owner.clone());
         }
+        self.served.push(owner);
         Some(item)
     }
 }

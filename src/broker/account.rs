@@ -4,7 +4,7 @@ use super::account_limits::{AccountLimits, Elsewhere};
 use super::endpoint::Endpoint;
 use super::hash::Seed;
 use super::hub::{Hub, Traffic};
-use super::interest::{Interest, Teller};
+use super::interest::{Announcer, Interest, InterestSize};
 use super::kind::Kind;
 use super::links::Links;
 use super::posts::Posts;
@@ -302,21 +302,23 @@ pub struct Accounts {
     global: Arc<Account>,
     system: Option<Arc<Account>>,
     next_id: AtomicU64,
-    tellers: Tellers,
+    announcers: Announcers,
 }
 
 /// The announcers of accounts' interest to other servers, if there are any.
 #[derive(Clone, Debug, Default)]
-pub struct Tellers {
+pub struct Announcers {
     /// Announces to the servers of this cluster.
-    pub routes: Option<Weak<dyn Teller>>,
+    pub routes: Option<Weak<dyn Announcer>>,
     /// Announces to other clusters. The clock is for [`ReturnPaths`].
-    pub gateways: Option<(Weak<dyn Teller>, Clock)>,
+    pub gateways: Option<(Weak<dyn Announcer>, Clock)>,
+    /// Counts what both announce.
+    pub size: Arc<InterestSize>,
 }
 
 impl Accounts {
     /// Creates the global account and, unless `system` is `None`, the system account of that name.
-    pub fn new(seed: Seed, system: Option<&str>, tellers: Tellers) -> Self {
+    pub fn new(seed: Seed, system: Option<&str>, announcers: Announcers) -> Self {
         let global = Arc::new(Account::new(0, GLOBAL_ACCOUNT, seed, false));
         let system = system.map(|name| Arc::new(Account::new(1, name, seed, true)));
         let by_name = std::iter::once(&global)
@@ -324,24 +326,26 @@ impl Accounts {
             .map(|account| (account.name.clone(), account.clone()))
             .collect();
         let by_name = Mutex::new(Rank::AccountRegistry, by_name);
-        let accounts = Self { seed, by_name, global, system, next_id: AtomicU64::new(2), tellers };
+        let accounts =
+            Self { seed, by_name, global, system, next_id: AtomicU64::new(2), announcers };
         accounts.all().iter().for_each(|account| accounts.tell(account));
         accounts
     }
 
     fn tell(&self, account: &Arc<Account>) {
-        let interest = |to, teller: &Weak<dyn Teller>| {
-            Interest::new(self.seed, &account.name, to, Weak::new(), teller.clone())
+        let interest = |to, announcer: &Weak<dyn Announcer>| {
+            Interest::new(self.seed, &account.name, to, Weak::new(), announcer.clone())
+                .counted_in(self.announcers.size.clone())
         };
-        if let Some(teller) = &self.tellers.routes {
-            account.sublist.follow(&Arc::new(interest(Kind::Route, teller)));
+        if let Some(announcer) = &self.announcers.routes {
+            account.sublist.follow(&Arc::new(interest(Kind::Route, announcer)));
         }
-        if let Some((teller, clock)) = &self.tellers.gateways {
-            let interest = interest(Kind::Gateway, teller);
+        if let Some((announcer, clock)) = &self.announcers.gateways {
+            let interest = interest(Kind::Gateway, announcer);
             let interest = interest.noting(account.return_paths.clone(), clock.clone());
             account.sublist.follow(&Arc::new(interest));
-            if let Some(teller) = teller.upgrade() {
-                teller.introduce(account);
+            if let Some(announcer) = announcer.upgrade() {
+                announcer.introduce(account);
             }
         }
     }

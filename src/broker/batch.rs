@@ -17,7 +17,7 @@ use super::hub::{Hub, count};
 use super::kind::Kind;
 use super::matched::{Matched, Target, Verdict};
 use super::outbound::Sent;
-use super::posts::Posts;
+use super::posts::{Dropped, Posts};
 use super::return_path::answer_targets;
 use super::rounds::Round;
 use super::sub::Subscription;
@@ -188,9 +188,14 @@ impl Publisher<'_> {
     }
 
     /// Whether the messages are the server's own, such as those of Raft, which limits them itself.
-    /// Answers from a gateway are only matched as such.
+    /// Answers on a return path are only matched as such.
     pub(super) fn is_server_itself(&self) -> bool {
-        self.scope.from == Kind::Internal && !self.endpoint.kind.is_shared()
+        self.scope.from == Kind::Internal && !self.endpoint.kind.is_server()
+    }
+
+    /// Whether the messages began in the system account. Its imports bring those of tenants.
+    pub(super) fn is_system(&self) -> bool {
+        self.scope.account.is_system && self.scope.relayed.is_empty()
     }
 }
 
@@ -298,6 +303,9 @@ impl Batch {
         if let Some(effort) = self.cache.take_effort() {
             // The batch holds each new result until it is delivered.
             self.deliveries += effort;
+            if result.lacks_imports {
+                by.hub.warn_dropped(&by.scope.account.name, Dropped::OverlappingImports);
+            }
             self.check_time(by);
         }
         result
@@ -354,6 +362,7 @@ impl Batch {
         // Changes of interest are output to other servers, which is never dropped.
         if let Some(link) = by.hub.jammed_link() {
             self.behind = Some(link);
+            self.overdue |= self.is_held_up();
         }
         self.changes.shrink_to(READ_SCRATCH / size_of::<Change>());
     }

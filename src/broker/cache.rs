@@ -360,6 +360,7 @@ pub(super) fn fill_for(
                 && is_deliverable(&as_subject)
                 && !subject::is_gateway_reply(&as_subject)
                 && scope.importers.include(&account)
+                && builder.admits(importer)
             {
                 builder.import(importer, &as_subject);
                 account.sublist.collect(&as_subject, &mut builder);

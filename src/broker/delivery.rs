@@ -231,7 +231,7 @@ impl<'a> Delivery<'a> {
         let limit = self.endpoint.payload_limit();
         let is_detour = !queues.is_empty() && matches!(self.endpoint.kind, Kind::Route);
         let detours = if is_detour { result.detours } else { 0 };
-        let may_drop = !self.by.is_server_itself();
+        let may_drop = !self.by.is_server_itself() && !self.by.is_system();
         for message in &self.messages[note.first as usize..][..note.count as usize] {
             if !self.make_room(out) {
                 return;
@@ -240,6 +240,9 @@ impl<'a> Delivery<'a> {
             if may_drop && hub.drops_on(self.endpoint, self.by.scope.account) {
                 self.sent = self.endpoint.out.backlog();
                 return;
+            }
+            if !may_drop && self.endpoint.out.is_jammed() && self.drops_replication(message) {
+                continue;
             }
             // A consumer's delivery is addressed to its deliver subject, not its stored one.
             let to = match self.sent_to[note.result as usize] {
@@ -295,6 +298,19 @@ impl<'a> Delivery<'a> {
             self.msgs += 1;
             self.bytes += u64::from(message.size);
         }
+    }
+
+    /// Whether a jammed link drops this as a message of Raft or a part of a catch-up. Replicas
+    /// notice what they lack, and ask for it again.
+    #[cold]
+    fn drops_replication(&self, message: &Message) -> bool {
+        let drops = self.endpoint.kind.is_shared()
+            && (self.source.subject(message).starts_with(b"$NRG.")
+                || self.source.reply(message).starts_with(b"$JSC.ACK."));
+        if drops {
+            self.by.hub.warn_dropped(&self.by.scope.account.name, Dropped::Overflow);
+        }
+        drops
     }
 
     /// Whether the peer takes a message of this size; `headers` replace its own.

@@ -19,6 +19,7 @@ use crate::wire::subject::{is_internal, split_return_path};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
+use tokio::sync::oneshot;
 
 macro_rules! close_reasons {
     ($($value:literal $name:ident $text:literal,)*) => {
@@ -219,6 +220,10 @@ pub trait Owner: Send + Sync + std::fmt::Debug {
     }
     /// Tells the server behind a leaf connection that a request reached nobody.
     fn report_no_responders(&self, _subject: &[u8], _reply: &[u8]) {}
+    /// Sends a PING on a route. The result completes with its PONG.
+    fn round_trip(&self) -> Option<oneshot::Receiver<()>> {
+        None
+    }
     /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false

@@ -3,6 +3,7 @@
 use super::account::Account;
 use super::endpoint::Endpoint;
 use super::hash::Seed;
+use super::interest::InterestSize;
 use super::kind::ByKind;
 use super::links::remote_latency::SystemPublisher;
 use super::posts::Dropped;
@@ -51,6 +52,8 @@ pub struct Hub {
     pub(super) congested_link: SlowLink,
     /// The one that was last jammed, which a congested one must not hide.
     pub(super) jammed_link: SlowLink,
+    /// What routes and gateways may have to carry beyond their limit.
+    pub interest_size: Arc<InterestSize>,
     /// The server's name, once it has one.
     pub server_name: OnceLock<String>,
     /// The name of its cluster; empty if it is in none.
@@ -120,7 +123,7 @@ impl Hub {
     /// Whether `link` is a route or gateway too far behind for messages of `account`. Logs that.
     #[inline]
     pub fn drops_on(&self, link: &Endpoint, account: &Account) -> bool {
-        let drops = link.kind.is_shared() && link.out.is_overflowing() && !account.is_system;
+        let drops = link.kind.is_shared() && link.out.is_overflowing();
         if drops {
             self.warn_dropped(&account.name, Dropped::Overflow);
         }
@@ -142,6 +145,7 @@ impl Hub {
             next_warning: AtomicU64::new(0),
             congested_link: SlowLink::default(),
             jammed_link: SlowLink::default(),
+            interest_size: Arc::default(),
             server_name: OnceLock::new(),
             cluster: ArcSwap::default(),
             other_clusters: ArcSwap::default(),

@@ -15,8 +15,9 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::text::same;
 use crate::wire::line::{Arg, Link};
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use tokio::sync::oneshot;
 
 /// On routes, the origin of interest from leaf nodes that belong to no cluster.
 pub const NO_CLUSTER: &[u8] = b"_";
@@ -66,12 +67,42 @@ impl Wish<'_> {
 }
 
 /// Sends interest updates to other servers.
-pub trait Teller: Send + Sync + fmt::Debug {
+pub trait Announcer: Send + Sync + fmt::Debug {
     /// Sends changes of an account's interest. Must not take locks below [`Rank::Interest`].
     fn tell(&self, account: &str, wishes: &[Wish<'_>]);
 
     /// Called when this server creates an account. Must not take locks below [`Rank::Sublist`].
     fn introduce(&self, _: &Arc<Account>) {}
+
+    /// Starts a [round trip](super::endpoint::Owner::round_trip) on each route of an account.
+    fn round_trips(&self, _account: &str) -> Vec<oneshot::Receiver<()>> {
+        Vec::new()
+    }
+}
+
+/// The bytes of the lines that announce all accounts' interest to routes and gateways.
+#[derive(Debug, Default)]
+pub struct InterestSize {
+    now: AtomicUsize,
+    peak: AtomicUsize,
+}
+
+impl InterestSize {
+    /// The most that there were. So much can be due at once, for a new link or when clients leave.
+    pub(super) fn peak(&self) -> usize {
+        self.peak.load(Ordering::Relaxed)
+    }
+
+    fn add(&self, bytes: usize) {
+        let now = self.now.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if now > self.peak() {
+            self.peak.fetch_max(now, Ordering::Relaxed);
+        }
+    }
+
+    fn remove(&self, bytes: usize) {
+        self.now.fetch_sub(bytes, Ordering::Relaxed);
+    }
 }
 
 /// One account's interest, as announced to one set of peer servers.
@@ -88,7 +119,8 @@ pub struct Interest {
     /// Whether any interest ever had the origin [`NO_CLUSTER`]. Saves a look-up if not.
     merges: AtomicBool,
     wanted: Mutex<Table<Wanted>>,
-    teller: Weak<dyn Teller>,
+    announcer: Weak<dyn Announcer>,
+    size: Arc<InterestSize>,
     /// Records recent subscriptions, which the peers may not know yet.
     fresh: Option<(Arc<ReturnPaths>, Clock)>,
 }
@@ -134,18 +166,30 @@ impl Wanted {
 }
 
 impl Interest {
-    /// Tracks the interest in `account`, which `teller` announces to servers of kind `to`.
+    /// Tracks the interest in `account`, which `announcer` announces to servers of kind `to`.
     pub fn new(
         seed: Seed,
         account: &str,
         to: Kind,
         except: Weak<Endpoint>,
-        teller: Weak<dyn Teller>,
+        announcer: Weak<dyn Announcer>,
     ) -> Self {
         let wanted = Mutex::new(Rank::Interest, Table::default());
         let (account, isolated, fresh) = (account.to_owned(), false, None);
-        let merges = AtomicBool::new(false);
-        Self { seed, account, to, except, isolated, merges, wanted, teller, fresh }
+        let (merges, size) = (AtomicBool::new(false), Arc::default());
+        Self { seed, account, to, except, isolated, merges, wanted, announcer, size, fresh }
+    }
+
+    /// Counts the bytes of its lines in `size`.
+    pub(super) fn counted_in(self, size: Arc<InterestSize>) -> Self {
+        Self { size, ..self }
+    }
+
+    /// The most bytes of a line about `key`.
+    fn line_len(&self, key: &Key<'_>) -> usize {
+        /// The operation, blanks, the weight and the line's end.
+        const OTHER_BYTES: usize = 20;
+        self.account.len() + key.subject.len() + key.queue.len() + key.origin.len() + OTHER_BYTES
     }
 
     /// Records new subscriptions in `paths`, since a request may overtake their announcement.
@@ -168,6 +212,7 @@ impl Interest {
         // Subscriptions of leaf nodes and routes hold their origin cluster in the sid.
         let tells_origin = matches!(sub.kind(), Kind::Leaf | Kind::Route);
         self.key_from(sub, if tells_origin { sub.sid() } else { &[] })
+            .filter(|_| !sub.is_withdrawn())
     }
 
     /// The key of a subscription in an importing account. It has no origin, since a cluster of leaf
@@ -221,13 +266,16 @@ impl Interest {
         }
         match wanted.place(self.hash(key), |held| held.is(key)) {
             Place::Held(held) => held.count += weight,
-            Place::Free(free) => free.insert(Wanted {
-                text: [key.subject, key.queue, key.origin].concat().into(),
-                subject_len: key.subject.len() as u32,
-                queue_len: key.queue.len() as u32,
-                count: weight,
-                told: 0,
-            }),
+            Place::Free(free) => {
+                self.size.add(self.line_len(key));
+                free.insert(Wanted {
+                    text: [key.subject, key.queue, key.origin].concat().into(),
+                    subject_len: key.subject.len() as u32,
+                    queue_len: key.queue.len() as u32,
+                    count: weight,
+                    told: 0,
+                });
+            }
         }
     }
 
@@ -245,6 +293,7 @@ impl Interest {
             let weight = held.weight(self.to);
             let (told, gone) = (std::mem::replace(&mut held.told, weight), held.count == 0);
             if gone {
+                self.size.remove(self.line_len(&key));
                 wanted.remove(hash, |held| held.is(&key));
             }
             if told != weight {
@@ -261,10 +310,18 @@ impl Interest {
             new.for_each(|wish| paths.subscribed(wish.subject, clock.now()));
         }
         if !wishes.is_empty()
-            && let Some(teller) = self.teller.upgrade()
+            && let Some(announcer) = self.announcer.upgrade()
         {
-            teller.tell(&self.account, &wishes);
+            announcer.tell(&self.account, &wishes);
         }
+    }
+
+    /// See [`Announcer::round_trips`].
+    pub(super) fn round_trips(&self) -> Vec<oneshot::Receiver<()>> {
+        self.announcer
+            .upgrade()
+            .map(|announcer| announcer.round_trips(&self.account))
+            .unwrap_or_default()
     }
 
     /// Passes all current interest to `tell`, for a newly connected peer. Updates block meanwhile.
@@ -277,8 +334,8 @@ impl Interest {
     pub fn announce_all(&self) {
         let mut wanted = self.wanted.lock();
         wanted.iter_mut().for_each(|wanted| wanted.told = wanted.weight(self.to));
-        if let Some(teller) = self.teller.upgrade() {
-            teller.tell(&self.account, &self.wishes(&wanted));
+        if let Some(announcer) = self.announcer.upgrade() {
+            announcer.tell(&self.account, &self.wishes(&wanted));
         }
     }
 
@@ -318,4 +375,31 @@ impl Interest {
 pub(super) fn weight(sub: &Subscription, comes: bool) -> i64 {
     let weight = i64::from(sub.weight());
     if comes { weight } else { -weight }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug)]
+    struct Nobody;
+
+    impl Announcer for Nobody {
+        fn tell(&self, _: &str, _: &[Wish<'_>]) {}
+    }
+
+    #[test]
+    fn the_peak_size_covers_all_accounts_and_does_not_grow_with_churn() {
+        let size = Arc::new(InterestSize::default());
+        let all = ["A", "B"].map(|account| {
+            Interest::new(Seed(1), account, Kind::Route, Weak::new(), Weak::<Nobody>::new())
+                .counted_in(size.clone())
+        });
+        for letter in b'a'..=b'z' {
+            let twice = [vec![letter; 1000], vec![letter; 1000]];
+            all.iter().for_each(|interest| interest.want_instead(&[], &twice));
+            all.iter().for_each(|interest| interest.want_instead(&twice, &[]));
+        }
+        assert!((2000..2100).contains(&size.peak()), "{size:?}");
+    }
 }

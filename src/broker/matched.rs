@@ -8,6 +8,7 @@ use super::links::{ImportId, Importer, is_jetstream_local};
 use super::sub::Subscription;
 use super::sublist::Collect;
 use crate::base::Rng;
+use crate::base::limits::OVERLAPPING_MATCHES_MAX;
 use crate::config::accounts::ImportedSubjects;
 use crate::wire::subject::{is_gateway_reply, is_server_request};
 use smallvec::SmallVec;
@@ -45,6 +46,8 @@ pub struct Matched {
     /// Whether an account gets the message through several imports, so that a connection may be the
     /// target of more than one.
     imported_twice: bool,
+    /// Whether imports were left out; see [`OVERLAPPING_MATCHES_MAX`].
+    pub(super) lacks_imports: bool,
     /// Bytes at the end of the subject in which other subjects with this result may differ
     /// ([`super::family`]); 0 if the result is for one subject.
     pub(super) free_tail: usize,
@@ -176,6 +179,11 @@ impl Target {
 }
 
 impl Matched {
+    /// Whether a service import may be among the targets.
+    pub fn may_be_relayed(&self) -> bool {
+        self.targets.iter().flat_map(|to| &to.subs).any(|sub| matches!(sub.kind(), Kind::Internal))
+    }
+
     /// Empties the result and keeps its memory.
     pub fn clear(&mut self) {
         self.targets.clear();
@@ -186,7 +194,7 @@ impl Matched {
         self.valid = false;
         self.deliver_as = None;
         self.draw = false;
-        self.imported_twice = false;
+        (self.imported_twice, self.lacks_imports) = (false, false);
         (self.free_tail, self.detours) = (0, 0);
         self.import_responds.set(0);
     }
@@ -307,6 +315,10 @@ pub(super) struct Builder<'a> {
     /// The import being collected, if any; `first` is the index of its first target.
     import: Option<Rc<Imported>>,
     first: usize,
+    /// The subscriptions that this import has matched.
+    matches: usize,
+    /// Those of earlier imports that matched many, by the address of their account.
+    earlier_matches: BTreeMap<usize, usize>,
     /// Whether an optimistic-mode gateway was checked, which ties the result to this subject.
     pub guessed: bool,
 }
@@ -339,6 +351,8 @@ impl<'a> Builder<'a> {
             queues,
             import: None,
             first: 0,
+            matches: 0,
+            earlier_matches: BTreeMap::new(),
             guessed: false,
         }
     }
@@ -384,6 +398,19 @@ impl<'a> Builder<'a> {
             && !is_gateway_reply(self.subject)
             && self.scope.importers == Importers::All;
         move |sub| routed && matches!(sub.kind(), Kind::Route)
+    }
+
+    /// Whether the account of `importer` may match the message once more.
+    pub(super) fn admits(&mut self, importer: &Importer) -> bool {
+        let matches = std::mem::take(&mut self.matches);
+        // A few cost no more than their import does, and need no entry.
+        if let Some(before) = self.import.as_ref().filter(|_| matches > SCAN_MAX) {
+            *self.earlier_matches.entry(before.account.as_ptr().addr()).or_default() += matches;
+        }
+        let earlier = self.earlier_matches.get(&importer.account.as_ptr().addr());
+        let is_full = earlier.is_some_and(|count| *count >= OVERLAPPING_MATCHES_MAX);
+        self.matched.lacks_imports |= is_full;
+        !is_full
     }
 
     /// The subscriptions that follow belong to `importer`, which sees the message as `subject`.
@@ -453,6 +480,7 @@ impl<'a> Builder<'a> {
 
 impl Collect for Builder<'_> {
     fn plain(&mut self, subs: &[Arc<Subscription>]) {
+        self.matches += subs.len();
         self.guessed |= subs.iter().any(|sub| sub.is_guess());
         let takes = self.takes();
         for sub in subs.iter().filter(|sub| takes(sub)) {
@@ -471,6 +499,7 @@ impl Collect for Builder<'_> {
     }
 
     fn group(&mut self, subs: &[Arc<Subscription>]) {
+        self.matches += subs.len();
         let name = subs[0].queue();
         if self.queues.as_ref().is_some_and(|queues| queues.binary_search(&name).is_err()) {
             return;

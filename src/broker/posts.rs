@@ -92,6 +92,11 @@ pub(super) enum Dropped {
     TooMany,
     #[error("streams republish or accounts import it in a cycle")]
     Cycle,
+    #[error(
+        "it matches too many subscriptions through the overlapping stream imports of another \
+         account, so some of those imports miss it; import each subject once"
+    )]
+    OverlappingImports,
 }
 
 /// A position in [`Posts`].

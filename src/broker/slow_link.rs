@@ -34,7 +34,8 @@ impl Outbound {
         if kind.is_here() {
             self.max_pending()
         } else if kind.is_shared() {
-            self.congested_at().saturating_mul(LINK_CLOSES)
+            let interest = self.hub().interest_size.peak();
+            self.congested_at().saturating_mul(LINK_CLOSES).saturating_add(interest)
         } else {
             self.congested_at()
         }

@@ -31,6 +31,8 @@ pub struct Subscription {
     weight: u16,
     kind: Kind,
     closed: AtomicBool,
+    /// Changed only under the sublist's lock.
+    withdrawn: AtomicBool,
 }
 
 impl Subscription {
@@ -56,6 +58,7 @@ impl Subscription {
             weight: 1,
             kind: Kind::Client,
             closed: AtomicBool::new(false),
+            withdrawn: AtomicBool::new(false),
         }
     }
 
@@ -175,6 +178,15 @@ impl Subscription {
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
+    }
+
+    /// See [`super::Sublist::withdraw`].
+    pub fn is_withdrawn(&self) -> bool {
+        self.withdrawn.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_withdrawn(&self) {
+        self.withdrawn.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn slot(&self) -> usize {

@@ -12,12 +12,11 @@ use super::settings::Settings;
 use super::throttle::SharedLimits;
 use super::timers::Timers;
 use super::websocket;
-use crate::base::Clock;
 use crate::base::lane::Lane;
 use crate::base::limits::AUTH_HOOKS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::{TaskScope, half_the_cores};
-use crate::broker::account::{Accounts, Tellers};
+use crate::broker::account::{Accounts, Announcers};
 use crate::broker::{Account, Hub};
 use crate::ds::rate_counter::RateCounter;
 use crate::ocsp::{Peers, ServerStatuses};
@@ -113,10 +112,12 @@ pub struct Servers {
 
 impl Servers {
     /// The announcers of accounts' interest to these servers.
-    pub fn tellers(&self, clock: &Clock) -> Tellers {
-        Tellers {
-            routes: self.routes.as_ref().map(|routes| routes.teller()),
-            gateways: self.gateways.as_ref().map(|gateways| (gateways.teller(), clock.clone())),
+    pub fn announcers(&self, hub: &Hub) -> Announcers {
+        let clock = hub.env.clock();
+        Announcers {
+            routes: self.routes.as_ref().map(|routes| routes.announcer()),
+            gateways: self.gateways.as_ref().map(|gateways| (gateways.announcer(), clock.clone())),
+            size: hub.interest_size.clone(),
         }
     }
 }

@@ -18,6 +18,7 @@ pub mod registry;
 mod replies;
 pub mod route;
 pub mod settings;
+mod targets;
 pub mod throttle;
 pub mod timers;
 pub mod trace;

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// Prefixes of the requests that servers answer.
-const APIS: [&[u8]; 3] = [b"$JS.", b"$JSC.", b"$SYS."];
+pub(super) const APIS: [&[u8]; 3] = [b"$JS.", b"$JSC.", b"$SYS."];
 /// Prefixes of key-value and object stores, which are streams wherever they are.
 const BUCKETS: [&[u8]; 2] = [b"$KV.", b"$O."];
 /// Prefixes of the reply subjects on which the servers behind a leaf node wait.
@@ -120,9 +120,11 @@ impl Requester<'_> {
         now: Mono,
     ) -> Reply {
         let found = self.subscribers(self.account, to);
+        let is_barred =
+            || !reply.starts_with(b"_") && user.denies_publish(reply) || self.is_served(reply);
         match self.responder(self.account, to, &found, &mut 0) {
-            // By answering its own request, the user could publish to any stream or API.
-            Responder::Clients if user.may_respond_to(to) && self.is_served(reply) => Reply::Remove,
+            // By answering its own request, the user could publish there.
+            Responder::Clients if user.may_respond_to(to) && is_barred() => Reply::Remove,
             Responder::Clients => Reply::Keep,
             Responder::Api => Reply::Refuse,
             Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,
@@ -139,6 +141,12 @@ impl Requester<'_> {
             let found = self.subscribers(self.account, to);
             self.responder(self.account, to, &found, &mut 0) != Responder::Clients
         })
+    }
+
+    /// Whether a stream acknowledges messages to the mapped subject `to`.
+    pub(super) fn is_stored(&self, to: &[u8]) -> bool {
+        let found = self.subscribers(self.account, to);
+        self.responder(self.account, to, &found, &mut 0) == Responder::Stream
     }
 
     fn subscribers(&self, account: &Account, to: &[u8]) -> Subscribers<'_> {

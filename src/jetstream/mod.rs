@@ -178,6 +178,14 @@ impl JetStream {
         self.ctx.deadlines.run(&self.ctx.hub, &self.ctx.tasks).await;
     }
 
+    /// Sends the mirrors and sources that read from followers on this server to the leaders. Blocks.
+    pub fn redirect_sources(&self) {
+        let accounts = self.accounts();
+        for stream in accounts.iter().flat_map(|it| it.streams()).filter(|it| !it.leads()) {
+            stream.consumers().iter().for_each(|consumer| consumer.redirect_source());
+        }
+    }
+
     /// Ends waiting pull requests at shutdown. Their connections must still be open.
     pub fn end_pull_requests(&self) {
         let accounts = self.accounts();

@@ -4,15 +4,20 @@
 use super::Monitor;
 use super::healthz::{Asked, Finding, Problem};
 use crate::jetstream::consumer::StreamExt;
-use crate::jetstream::group::{Group, ReplicaState};
+use crate::jetstream::group::{Group, ReplicaLifecycle, ReplicaState};
 use crate::jetstream::meta::Cluster;
-use crate::jetstream::plan::assignment::Assigned;
+use crate::jetstream::plan::assignment::{Assigned, RaftGroup};
 use crate::jetstream::plan::lifecycle::Lifecycle;
+use crate::jetstream::plan::table::Table;
 use crate::jetstream::{JetStream, JsAccount};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How long after its creation a consumer may still be about to start.
 const STARTING_NS: u64 = 5_000_000_000;
+
+/// A joining replica without progress for this long is stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 /// Why the meta group is unhealthy, if it is.
 fn meta(cluster: &Cluster) -> Option<&'static str> {
@@ -51,6 +56,38 @@ fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str>
     }
 }
 
+/// Whether a new consumer's group may still be electing its first leader. Clients create consumers
+/// all the time, so that is no fault.
+fn is_starting(group: &Group, account: &JsAccount) -> bool {
+    let age = account.ctx.hub.env.clock().now().since(group.created);
+    group.is_new && age.as_nanos() < STARTING_NS.into() && group.health().is_open
+}
+
+/// Whether a replica is on its way into a group that moves or scales up, while all former peers still
+/// hold the data. `is_applying` means that this server is carrying out an entry of the meta group.
+fn is_joining(
+    assigned: &RaftGroup,
+    replica: Option<&ReplicaLifecycle>,
+    cluster: &Cluster,
+    is_applying: bool,
+) -> bool {
+    let Some(desired) = &assigned.desired else { return false };
+    // The replacement of a removed peer restores a copy that is missing.
+    if desired.members.is_empty() || !desired.removed.is_empty() {
+        return false;
+    }
+    let has_data = desired.members.contains(&cluster.node.id.to_string());
+    let Some(replica) = replica else { return is_applying && !has_data };
+    if replica.is_damaged() || replica.has_failed() {
+        return false;
+    }
+    let Some(group) = replica.group() else { return is_applying };
+    // A single replica that scales up begins a group, which has to elect it.
+    let age = cluster.node.ctx.hub.env.clock().now().since(group.created);
+    let is_founding = group.is_new && age < STUCK_AFTER;
+    (is_founding || !has_data && group.is_progressing(STUCK_AFTER)) && group.health().is_open
+}
+
 /// Checks the meta group, then the assets assigned to this server that match `asked`.
 pub fn find(
     monitor: &Monitor,
@@ -66,6 +103,25 @@ pub fn find(
         return None;
     }
     let table = cluster.node.table();
+    let found = find_in(&table, monitor, asked, jetstream, cluster)?;
+    // A replica that has ended during the check is no fault.
+    let latest = cluster.node.table();
+    match Arc::ptr_eq(&table, &latest) {
+        true => Some(found),
+        false => find_in(&latest, monitor, asked, jetstream, cluster),
+    }
+}
+
+fn find_in(
+    table: &Table,
+    monitor: &Monitor,
+    asked: &Asked<'_>,
+    jetstream: &JetStream,
+    cluster: &Cluster,
+) -> Option<Finding> {
+    // After the table is read, so that this covers each entry that the table has.
+    let status = cluster.node.meta_group().map(|group| group.status());
+    let is_applying = status.is_some_and(|status| status.applied < status.commit);
     let is_here = |one: &&Assigned| one.stream.group.has(cluster.node.id);
     let assigned: Vec<_> = match asked.account {
         "" => table.all().filter(is_here).collect(),
@@ -87,7 +143,9 @@ pub fn find(
             .get(asked.consumer)
             .is_some_and(|consumer| consumer.group.has(cluster.node.id));
         match jetstream.account(one.stream.account()) {
-            Some(account) => problems.extend(check(&account, one, asked.consumer, cluster)),
+            Some(account) => {
+                problems.extend(check(&account, one, asked.consumer, cluster, is_applying))
+            }
             None => problems.extend(without_jetstream(monitor, one.stream.account(), name)),
         }
     }
@@ -138,7 +196,13 @@ fn without_jetstream(monitor: &Monitor, account: &str, stream: &str) -> Option<P
 }
 
 /// Checks a stream and, if it is healthy, its consumers: all of them if `only` is empty.
-fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> Vec<Problem> {
+fn check(
+    account: &JsAccount,
+    one: &Assigned,
+    only: &str,
+    cluster: &Cluster,
+    is_applying: bool,
+) -> Vec<Problem> {
     let (whose, name) = (&account.account.name, &one.stream.config.name);
     if account.offline().iter().any(|offline| offline.config.name == *name) {
         return Vec::new();
@@ -148,13 +212,16 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
         cluster.assets.failure(whose, name, "").map(|e| format!("stream assignment error: {e}"));
     let write_error = running.as_ref().ok().and_then(|stream| stream.write_error());
     let failure = failure.or_else(|| write_error.map(|e| format!("stream write error: {e}")));
+    let replica = running.as_ref().ok().and_then(|stream| stream.replica());
+    let lifecycle = replica.as_ref().map(|replica| replica.lifecycle());
+    let joins = is_joining(&one.stream.group, lifecycle, cluster, is_applying);
     let problem = match &running {
         _ if failure.is_some() => failure.as_deref(),
+        _ if joins => None,
         // The stream starts when its archive has arrived.
         Err(_) if one.stream.restore.is_some() => None,
         Err(_) => Some("stream not found"),
-        Ok(stream) => {
-            let replica = stream.replica();
+        Ok(_) => {
             let state = replica.as_ref().and_then(|replica| state(replica.state()));
             let has_group = one.stream.group.is_replicated();
             state.or_else(|| group(replica.and_then(|replica| replica.group()), has_group))
@@ -174,14 +241,24 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
         let problem = match stream.consumer(&assigned.name) {
             Err(_) => match cluster.assets.failure(whose, name, &assigned.name) {
                 Some(e) => format!("consumer assignment error: {e}"),
-                None if age_ns < STARTING_NS => return None,
+                None if joins || age_ns < STARTING_NS => return None,
+                None if is_joining(&assigned.group, None, cluster, is_applying) => return None,
                 None => "consumer not found".to_owned(),
             },
             Ok(consumer) => {
                 let replica = consumer.replica();
+                let lifecycle = replica.as_ref().map(|replica| replica.lifecycle());
+                if is_joining(&assigned.group, lifecycle, cluster, is_applying) {
+                    return None;
+                }
                 let state = replica.as_ref().and_then(|replica| state(replica.state()));
                 let own = replica.and_then(|replica| replica.group());
-                state.or_else(|| group(own, assigned.group.is_replicated()))?.to_owned()
+                // A consumer can be assigned here before its stream is, and then joins with it.
+                let has_begun =
+                    !joins && !own.as_ref().is_some_and(|own| is_starting(own, account));
+                state
+                    .or_else(|| group(own, has_begun && assigned.group.is_replicated()))?
+                    .to_owned()
             }
         };
         let consumer = assigned.name.clone();

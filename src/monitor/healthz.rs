@@ -246,7 +246,9 @@ impl Asked<'_> {
 /// What is wrong with a stream on disk. One that is offline because it needs a newer server is healthy.
 fn stream_problem(account: Option<&JsAccount>, name: &str) -> Option<String> {
     if let Some(stream) = account.and_then(|account| account.stream(name).ok()) {
-        return stream.write_error().map(|error| format!("write error: {error}"));
+        let failed = stream.aborted_consumer.get();
+        let failed = failed.map(|name| format!("consumer '{name}' has failed, see the log"));
+        return stream.write_error().map(|error| format!("write error: {error}")).or(failed);
     }
     let is_offline = account
         .is_some_and(|account| account.offline().iter().any(|stream| stream.config.name == name));

@@ -5,7 +5,7 @@
 use super::{AccountError, Known, Operator};
 use crate::auth::authenticator::Refusal;
 use crate::auth::claims::sources::{Restriction, Source};
-use crate::auth::claims::user::Limits;
+use crate::auth::claims::user::{DATA_IGNORED, Limits};
 use crate::auth::claims::{self, Claims, User, account, template};
 use crate::auth::nkey::{Kind, PublicKey, decode_signature};
 use crate::auth::permissions::Checker;
@@ -160,6 +160,12 @@ impl Operator {
                 Refusal::Place { detail: e.to_string() }
             }
         })?;
+        if user.body.limits.limits_data() {
+            known.data_warning.call_once(|| {
+                let name = &known.claims.subject;
+                self.log().warn(format_args!("A user of account [{name}]: {DATA_IGNORED}"));
+            });
+        }
         let until_expiry = user.left(self.env().clock().wall_ns());
         let valid_for = [in_range, until_expiry].into_iter().flatten().min();
         self.member(user, jwt, known, limits, valid_for, None).map(Box::new)

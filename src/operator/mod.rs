@@ -45,7 +45,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -117,6 +117,8 @@ pub struct Known {
     defaults: OnceLock<Option<Arc<Checker>>>,
     /// The tokens in its users' large permissions; kept across updates.
     permission_tokens: Arc<Tally>,
+    /// Logs the first user with a `data` limit.
+    data_warning: Once,
 }
 
 impl Known {

@@ -3,11 +3,12 @@
 use super::resolver::FetchError;
 use super::{AccountError, Known, Operator, read};
 use crate::auth::claims::account::Import;
+use crate::auth::claims::user::DATA_IGNORED;
 use crate::auth::claims::{self, Account, Claims};
 use crate::base::limits::MISSING_EXPORTERS_WAIT;
 use crate::base::long_step;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -76,6 +77,11 @@ impl Operator {
             (has_service, claims.body.default_permissions.clone())
         };
         let before = self.known(&name);
+        if claims.body.limits_data()
+            && !before.as_ref().is_some_and(|it| it.claims.body.limits_data())
+        {
+            self.log().warn(format_args!("Account [{name}]: {DATA_IGNORED}"));
+        }
         if before.is_none() {
             self.unapplied.lock().insert(name.clone());
         }
@@ -92,6 +98,7 @@ impl Operator {
             removed: false,
             defaults: before.map(|before| before.defaults.clone()).unwrap_or_default(),
             permission_tokens,
+            data_warning: Once::new(),
         });
         let before = self.accounts.lock().insert(name, known.clone());
         drop(before);
@@ -181,6 +188,7 @@ impl Operator {
             tokens: Vec::new(),
             defaults: OnceLock::new(),
             permission_tokens: known.permission_tokens.clone(),
+            data_warning: Once::new(),
         });
         let before = self.accounts.lock().insert(name.to_owned(), removed);
         drop(before);

@@ -7,6 +7,7 @@ use crate::auth::credentials::Credentials;
 use crate::base::Mono;
 use crate::broker::Account;
 use crate::broker::account::GLOBAL_ACCOUNT;
+use crate::broker::endpoint::Owner;
 use crate::config::leafnode::RemoteLeaf;
 use crate::config::options::Options;
 use crate::conn::leaf::{Leaf, Watcher};
@@ -25,6 +26,8 @@ const HUB_CHECK: Duration = Duration::from_millis(250);
 /// How long a shutdown waits for the next leaders to answer, and how often it looks.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 const HAND_OVER_CHECK: Duration = Duration::from_millis(2);
+/// How long it then waits until the other servers have read its output.
+const FLUSH_MAX: Duration = Duration::from_millis(200);
 
 fn local_account(remote: &RemoteLeaf) -> &str {
     if remote.local_account.is_empty() { GLOBAL_ACCOUNT } else { &remote.local_account }
@@ -231,31 +234,35 @@ impl Server {
         }
     }
 
-    /// Transfers leadership of all Raft groups while the peers are still reachable.
+    /// Begins to hand over all Raft groups while the peers are still reachable.
     pub(super) fn resign(&self) {
         if let Some(jetstream) = self.0.jetstream.load_full() {
             jetstream
                 .cluster()
                 .iter()
                 .flat_map(|cluster| cluster.node.groups.all())
-                .for_each(|group| group.set_observer(true));
+                .for_each(|group| group.resign());
         }
     }
 
-    /// Waits until the successors have confirmed [`Server::resign`]. A connection that closes may
-    /// lose its last output, and the groups would then wait for an election timeout.
+    /// Waits until other servers have taken over after [`Server::resign`], and sends mirrors and
+    /// sources there. A connection that closes may lose its last output, and the groups would then
+    /// wait for an election timeout.
     pub(super) async fn await_hand_over(&self) {
-        let jetstream = self.0.jetstream.load_full();
-        let Some(cluster) = jetstream.and_then(|it| it.cluster()) else { return };
+        let Some(jetstream) = self.0.jetstream.load_full() else { return };
+        let Some(cluster) = jetstream.cluster() else { return };
         let (clock, mut groups) = (self.0.env.clock(), cluster.node.groups.all());
-        let is_up = |id| cluster.node.peers().get(id).is_none_or(|peer| !peer.offline);
         let end = clock.now().after(HAND_OVER_MAX);
-        loop {
-            groups.retain(|group| group.handing_over_to().is_some_and(is_up));
-            if groups.is_empty() || clock.now() >= end {
-                return;
-            }
+        while !groups.is_empty() && clock.now() < end {
             clock.sleep(HAND_OVER_CHECK).await;
+            groups.retain(|group| group.is_handing_over());
+        }
+        self.0.endings.blocking(move || jetstream.redirect_sources()).await;
+        let routes = self.0.ctx.routes.as_ref().map(|routes| routes.all()).unwrap_or_default();
+        let pongs: Vec<_> = routes.into_iter().filter_map(|route| route.round_trip()).collect();
+        let end = clock.now().after(FLUSH_MAX);
+        for pong in pongs {
+            clock.timeout(end.since(clock.now()), pong).await;
         }
     }
 }

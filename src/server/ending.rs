@@ -121,6 +121,8 @@ impl Server {
         if clients.is_empty() {
             return self.shutdown().await;
         }
+        let server = self.clone();
+        self.0.tasks.spawn_abortable(async move { server.await_hand_over().await });
         self.0.ctx.withdraw_client_urls();
         let told = clients.iter().filter(|client| client.takes_async_info());
         told.for_each(|client| client.send_info(|info| info.ldm = true));

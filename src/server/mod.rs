@@ -185,6 +185,12 @@ impl Server {
         self.0.start_wall_ns
     }
 
+    /// JetStream's internals, for tests that violate its invariants.
+    #[doc(hidden)]
+    pub fn jetstream(&self) -> Option<Arc<JetStream>> {
+        self.0.jetstream.load_full()
+    }
+
     /// Number of connected clients.
     pub fn num_clients(&self) -> usize {
         self.0.ctx.registry.num_open()

@@ -221,7 +221,7 @@ impl Server {
             gateways: super::gateways::gateways(&options),
             leafs: Some(Arc::default()),
         };
-        let accounts = Accounts::new(hub.seed, options.system(), servers.tellers(env.clock()));
+        let accounts = Accounts::new(hub.seed, options.system(), servers.announcers(&hub));
         // Cannot fail: the hub is not shared yet.
         let _ = hub.server_name.set(name.clone());
         let checker_ids = CheckerIds::default();

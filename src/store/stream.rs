@@ -259,6 +259,10 @@ pub trait StreamStore: Send {
     fn last_seq(&self) -> u64;
     /// Bytes of all messages.
     fn bytes(&self) -> u64;
+    /// The memory for the subjects of messages that are in files, bytes.
+    fn subject_memory(&self) -> usize {
+        0
+    }
     /// Checks a message against the `DiscardPolicy::New` limits without storing it.
     ///
     /// # Errors

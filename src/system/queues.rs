@@ -1,12 +1,12 @@
 //! The queues of the system service. Each has a thread while it has work.
 //!
-//! All that is done for other accounts has a queue of its own, in which they take turns. Its thread
-//! also publishes their messages, so that none of them waits in the system account's outbox.
+//! All that is done for other accounts has a queue of its own, in which they take turns at a few
+//! threads. Those also publish their messages, so that none waits in the system account's outbox.
 
 use super::System;
 use super::message::Message;
 use super::requests::Request;
-use crate::base::limits::{QUEUED_FOR_SYSTEM, QUEUED_PER_ACCOUNT};
+use crate::base::limits::{QUEUED_FOR_SYSTEM, QUEUED_PER_ACCOUNT, SYSTEM_WORKERS_MAX};
 use crate::base::turns::{Pushed, Turns};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Default for Queues {
         Self {
             quick: Turns::new(QUEUED_FOR_SYSTEM),
             slow: Turns::new(QUEUED_FOR_SYSTEM),
-            of_accounts: Turns::new(QUEUED_PER_ACCOUNT),
+            of_accounts: Turns::with_workers(QUEUED_PER_ACCOUNT, SYSTEM_WORKERS_MAX),
         }
     }
 }
@@ -95,7 +95,8 @@ impl System {
     }
 
     fn work_off(self: &Arc<Self>, pick: Pick) {
-        while let Some(job) = pick(&self.queues).pop() {
+        let mut owner = None;
+        while let Some(job) = pick(&self.queues).pop_after(&mut owner) {
             if let Some(account) = job.adds_to_backlog() {
                 self.warn_dropped(account);
                 continue;

@@ -42,7 +42,7 @@ pub(super) enum Kind {
     /// Send a client a lame duck INFO.
     SendAway,
     /// An event or response from another server; it gets no reply.
-    Told,
+    Event,
     /// A profile of the process.
     Profile,
 }
@@ -88,7 +88,7 @@ const ABOUT_ACCOUNTS: [Route; 7] = [
 ];
 
 const USER: Route = ("INFO", Kind::User, form::PLAIN);
-const TOLD: Route = ("", Kind::Told, form::PLAIN);
+const EVENT: Route = ("", Kind::Event, form::PLAIN);
 const SUBSCRIBERS: Route = ("SUBSCRIBERS", Kind::Subscribers, form::PLAIN);
 const LOCAL_SUBSCRIBERS: Route = ("NSUBS", Kind::LocalSubscribers, form::PLAIN);
 
@@ -205,7 +205,7 @@ impl Request {
         let find =
             |routes: &'static [Route], name: &str| routes.iter().find(|(own, ..)| *own == name);
         if elsewhere::is_told(&self.subject) {
-            return Some((&TOLD, None));
+            return Some((&EVENT, None));
         }
         let tokens: Vec<&str> = self.subject.split('.').skip(2).collect();
         // Clients of other accounts only ask about their own, whatever subject they use.
@@ -288,7 +288,7 @@ impl Service for System {
 impl System {
     pub(super) fn respond(self: &Arc<Self>, request: &Request) {
         let Some(((name, kind, form), account)) = request.route() else { return };
-        if *kind == Kind::Told {
+        if *kind == Kind::Event {
             return self.hear(request);
         }
         // Without a reply subject, only `STATSZ` has an effect: it publishes the statistics event.

@@ -1,7 +1,9 @@
 //! An archive is checked and counted like the requests that would have made its stream, and its
 //! transfer holds nothing that other accounts need.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use crate::kit::{
+    ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, eventually, eventually_after,
+};
 use nats_server::base::limits::MAX_ACCOUNT_ASSIGNMENT_BYTES;
 use nats_server::jetstream::plan::table::{Change, Op, Table};
 use nats_server::model::{ConsumerState, Pending};
@@ -629,4 +631,32 @@ fn the_restores_of_an_account_share_the_limit_on_indexes() {
     });
     assert_refused(&b.request(&second, "", "").json(), "too many consumers");
     assert!(!b.request(&first, "", "").json().to_string().contains("too many consumers"));
+}
+
+#[test]
+fn the_filters_of_an_archive_are_refused_before_they_are_indexed() {
+    let server = server();
+    let consumer = |n| {
+        let filters: Vec<_> = (0..64).map(|at| format!("c{n}f{at}{}", ".a".repeat(2040))).collect();
+        json!({"durable_name": format!("c{n}"), "filter_subjects": filters})
+    };
+    let archive = archive(&(0..33).map(consumer).collect::<Vec<_>>(), Vec::new());
+    let mut b = server.client("b");
+    b.stretch_patience(4);
+    assert_refused(&restore(&mut b, &archive), "tokens in the filters");
+    assert!(server.peak_memory() < 250, "{} MiB", server.peak_memory());
+}
+
+#[test]
+fn a_cluster_assigns_more_restored_consumers_than_fit_into_one_step() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let metadata = json!({"filler": "x".repeat(120_000)});
+    let consumer = |n| json!({"durable_name": format!("c{n}"), "metadata": metadata});
+    let archive = archive(&(0..150).map(consumer).collect::<Vec<_>>(), Vec::new());
+    let mut a = servers[0].client("a");
+    a.stretch_patience(4);
+    assert_eq!(restore(&mut a, &archive)["error"], Value::Null);
+    eventually_after(3 * PATIENCE, "all are assigned", || {
+        (a.api("CONSUMER.NAMES.S", &Value::Null)["total"] == 150).then_some(())
+    });
 }

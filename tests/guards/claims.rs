@@ -337,3 +337,17 @@ fn a_mapping_has_few_placeholders() {
         assert_eq!(arrives, is_mapped, "{uses}");
     }
 }
+
+#[test]
+fn a_data_limit_is_not_ignored_silently() {
+    const WARNING: &str = r#"the limit "data" is not enforced"#;
+    let account = Key::new(Kind::Account);
+    let server = Server::start(&operator_of(&account, r#""limits":{"data":5}"#));
+    let user = account.issue("user", &Key::new(Kind::User).public, &format!(r#"{FREE},"data":5"#));
+    (0..3).for_each(|_| assert!(log_in(&server, &user).is_some()));
+    let detail = server.get(&format!("/accountz?acc={}", account.public))["account_detail"].take();
+    assert_eq!(detail["validation_result_jwt"][0]["description"], WARNING);
+    eventually("the log names the account and its user once", || {
+        (server.log().matches(WARNING).count() == 2).then_some(())
+    });
+}

@@ -86,3 +86,18 @@ fn a_folder_that_has_lost_its_identity_does_not_pass_for_its_successor() {
     await_last_seq(&servers[2], 1);
     await_health(&servers[2], "");
 }
+
+#[test]
+fn an_only_replica_starts_without_a_meta_leader_and_says_so() {
+    let mut servers = cluster(3, JETSTREAM);
+    let mut client = servers[0].client("");
+    let stream = client.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    client.request("S", "", "kept");
+    let host = ["n1", "n2", "n3"].iter().position(|name| stream["cluster"]["leader"] == *name);
+    servers.iter_mut().for_each(Server::stop);
+    let host = &mut servers[host.unwrap()];
+    host.run();
+    await_last_seq(host, 1);
+    let line = "Stream '$G > S' starts without a metadata leader";
+    eventually("the start is logged", || host.log().contains(line).then_some(()));
+}

@@ -53,9 +53,11 @@ mod leaf_payload;
 mod mqtt;
 
 mod permissions;
+mod placement;
 
 mod protocol_text;
 
+mod reloaded_logins;
 mod reloads;
 
 mod remains;
@@ -73,6 +75,8 @@ mod slow_commits;
 mod stores;
 
 mod system_answers;
+
+mod targets;
 
 mod tiers;
 mod websocket;

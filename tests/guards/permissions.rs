@@ -426,3 +426,32 @@ fn a_leaf_node_that_answers_the_api_may_keep_the_hubs_sessions() {
     hub.owner.flush();
     assert_eq!(leaf.exchange(""), ["LMSG $MQTT.sess.edge.x 0"]);
 }
+
+#[test]
+fn a_responder_reaches_no_denied_subject_by_asking_itself() {
+    let mut hub = Hub::start(r#"publish: {allow: "ok.>", deny: closed}, allow_responses: true"#);
+    let closed = hub.owner.subscribe("closed");
+    hub.owner.flush();
+    let mut client = hub.server.client("l");
+    let asked = client.subscribe("ok.x");
+    client.publish("ok.x", "closed", "", "");
+    client.next(asked);
+    client.publish("closed", "", "", "");
+    client.flush();
+    assert!(hub.owner.drain(closed).is_empty());
+}
+
+#[test]
+fn a_leaf_node_has_nothing_delivered_to_a_denied_subject() {
+    let mut hub = Hub::start("publish: {deny: closed}");
+    let mut leaf = hub.leaf();
+    for name in ["closed", "open"] {
+        let config = json!({"durable_name": name, "deliver_subject": name});
+        let body = json!({"stream_name": "S", "config": config}).to_string();
+        let to = format!("$JS.hub.API.CONSUMER.CREATE.S.{name}");
+        leaf.exchange(&format!("LMSG {to} _INBOX.x {}\r\n{body}\r\n", body.len()));
+    }
+    // Requests about one stream keep their order.
+    hub.owner.api_ok("STREAM.PURGE.S", &Value::Null);
+    assert_eq!(hub.owner.api_ok("CONSUMER.NAMES.S", &json!({}))["consumers"], json!(["open"]));
+}

@@ -185,3 +185,16 @@ fn a_high_max_control_line_makes_no_line_that_closes_a_route() {
     while subscriber.next(last).body != b"end" {}
     assert!(!servers[1].log().contains("Protocol Violation"));
 }
+
+#[test]
+fn a_trace_quotes_the_whole_last_message_id() {
+    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = server.client("a");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    client.request("S", "NATS/1.0\r\nNats-Msg-Id: one two\r\n\r\n", "");
+    let traces = client.subscribe("trace");
+    let headers = "NATS/1.0\r\nNats-Trace-Dest: trace\r\nNats-Expected-Last-Msg-Id: x\r\n\r\n";
+    client.publish("S", "", headers, "");
+    let trace = client.next(traces).json();
+    assert_eq!(trace["events"][1]["error"], r#"last msgid mismatch: "x" vs "one two""#, "{trace}");
+}

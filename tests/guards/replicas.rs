@@ -97,3 +97,41 @@ fn a_reset_is_confirmed_only_with_a_quorum() {
     servers[1].signal(Signal::CONT);
     assert_eq!(refused["error"]["err_code"], 10008, "{refused}");
 }
+
+#[test]
+fn an_update_during_a_step_down_reaches_every_replica() {
+    /// These keep the next leader busy while the update arrives.
+    const PENDING: usize = 10_000;
+    let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = servers[0].client("a");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3, "storage": "memory"}));
+    let request = |description: &str| {
+        let config = json!({
+            "durable_name": "C", "description": description, "ack_policy": "explicit",
+            "max_ack_pending": PENDING, "ack_wait": 3_600_000_000_000_u64,
+        });
+        json!({"stream_name": "S", "config": config})
+    };
+    client.api_ok("CONSUMER.CREATE.S.C", &request(""));
+    let (inbox, messages) = client.inbox();
+    client.publish("$JS.API.CONSUMER.MSG.NEXT.S.C", &inbox, "", PENDING.to_string());
+    for _ in 0..PENDING / 500 {
+        client.send("PUB S 0\r\n\r\n".repeat(500));
+        (0..500).for_each(|_| _ = client.next(messages));
+    }
+    for delay in 0..40 {
+        let round = delay.to_string();
+        client.await_leader("CONSUMER", "S.C", |leader| !leader.is_empty());
+        client.api("CONSUMER.LEADER.STEPDOWN.S.C", &json!(null));
+        (0..4 * delay).for_each(|_| client.flush());
+        let update = request(&round).to_string();
+        client.publish("$JS.API.CONSUMER.CREATE.S.C", "_INBOX.unheard", "", update);
+        for server in &servers {
+            eventually("the replica has the update", || {
+                let jsz = server.get("/jsz?acc=A&consumers=1&config=1");
+                let consumer = &jsz["account_details"][0]["stream_detail"][0]["consumer_detail"][0];
+                (consumer["config"]["description"] == round).then_some(())
+            });
+        }
+    }
+}

@@ -201,6 +201,22 @@ fn publishers_that_come_and_go_do_not_close_a_congested_route() {
 }
 
 #[test]
+fn api_requests_are_dropped_before_they_jam_the_system_accounts_route() {
+    let limits = "write_deadline: 600s\nping_max: 100\nmax_pending: 64MB\nmax_payload: 32MB";
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}{limits}"));
+    servers[1].signal(Signal::STOP);
+    let body = vec![b'x'; 31 << 20];
+    for n in 0..22 {
+        let login = json!({"name": n.to_string(), "user": "a", "pass": "a"});
+        let mut client = Client::connect(servers[0].port, &login);
+        client.publish("$JS.API.STREAM.INFO.S", "_INBOX.unheard", "", &body);
+        published(&servers[0], &n.to_string());
+    }
+    let pending = pending(&servers[0]);
+    assert!((CONGESTED..2 * CONGESTED + (40 << 20)).contains(&pending), "{pending}");
+}
+
+#[test]
 fn a_user_that_waits_for_a_congested_route_can_be_removed() {
     let config = |users: &str| {
         format!("write_deadline: 120s\nmax_pending: 64MB\nauthorization {{ users: [{users}] }}")
@@ -262,4 +278,40 @@ fn changes_of_subscriptions_wait_before_they_close_a_route() {
     let mut connack = [0; 4];
     device.read_exact(&mut connack).unwrap();
     assert_eq!(connack, [0x20, 2, 0, 1], "the CONNECT is read, and its version refused");
+}
+
+#[test]
+fn replication_adds_nothing_to_a_jammed_route() {
+    let limits = "write_deadline: 600s\nping_max: 100\nmax_pending: 64MB\nmax_payload: 32MB";
+    let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}{limits}"));
+    replicated(&servers, json!({"storage": "memory"}));
+    let mut client = servers[0].client("a");
+    client.move_leader("STREAM", "S", "n1");
+    // A new subscription would wait for the jammed route.
+    let (inbox, sid) = client.inbox();
+    client.flush();
+    let clients = congest(&servers, "sys");
+    let body = vec![b'x'; 32 << 20];
+    for n in 0..17 {
+        let login = json!({"name": n.to_string(), "user": "sys", "pass": "sys"});
+        let mut client = Client::connect(servers[0].port, &login);
+        client.publish("a", "", "", &body);
+        published(&servers[0], &n.to_string());
+    }
+    eventually("the route is jammed", || {
+        (pending(&servers[0]) > 3 * CONGESTED + (31 << 20)).then_some(())
+    });
+    let before = pending(&servers[0]);
+    client.publish("S", &inbox, "", &body[..8 << 20]);
+    assert_eq!(client.next(sid).json()["seq"], 1);
+    let after = pending(&servers[0]);
+    assert!(after.abs_diff(before) < 4 << 20, "{before} bytes, then {after}");
+    eventually("the log tells of the loss", || {
+        servers[0].log().contains("a route or gateway is too far behind").then_some(())
+    });
+    drop(clients);
+    servers[1].signal(Signal::CONT);
+    eventually_after(4 * PATIENCE, "the replica has caught up", || {
+        (servers[1].get("/jsz")["messages"] == 1).then_some(())
+    });
 }

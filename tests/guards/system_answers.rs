@@ -100,3 +100,22 @@ fn a_message_too_large_for_a_route_is_not_published() {
     posts.post(&Post { account, to: b"a", subject: b"a", reply: b"", headers: b"", payload });
     assert!(posts.is_empty());
 }
+
+#[test]
+fn accounts_are_answered_side_by_side_and_each_in_order() {
+    let server = Server::start(ACCOUNTS);
+    let mut clients = ["a", "b"].map(|user| server.client(user));
+    for client in &mut clients {
+        let sid = client.subscribe("order.*");
+        (0..100).for_each(|n| client.publish(CONNZ, &format!("order.{n}"), "", ""));
+        (0..100).for_each(|n| assert_eq!(client.next(sid).subject, format!("order.{n}")));
+        (0..500).for_each(|n| _ = client.subscribe(&format!("{n:04000}")));
+    }
+    eventually("both accounts are being answered", || {
+        for client in &mut clients {
+            (0..50).for_each(|_| client.publish(CONNZ, "unheard", "", WITH_SUBSCRIPTIONS));
+            client.flush();
+        }
+        (server.get("/ipqueuesz")["System recvQ"]["in_progress"] == 2).then_some(())
+    });
+}

@@ -34,6 +34,12 @@ fn stream(client: &mut Client, verb: &str, name: &str, replicas: u8) -> Value {
     client.api(&format!("STREAM.{verb}.{name}"), &config)["error"]["err_code"].take()
 }
 
+fn consumer(client: &mut Client, name: &str, replicas: u8) -> Value {
+    let config = json!({"durable_name": name, "ack_policy": "explicit", "num_replicas": replicas});
+    let request = json!({"stream_name": "S", "config": config});
+    client.api(&format!("CONSUMER.CREATE.S.{name}"), &request)["error"]["err_code"].take()
+}
+
 #[test]
 fn a_stream_does_not_scale_down_into_a_full_tier() {
     let (_servers, mut client) = tiered();
@@ -50,16 +56,23 @@ fn a_stream_does_not_scale_down_into_a_full_tier() {
 fn a_consumer_does_not_scale_into_a_full_tier() {
     let (_servers, mut client) = tiered();
     assert_eq!(stream(&mut client, "CREATE", "S", 3), Value::Null);
-    let consumer = |client: &mut Client, name: &str, replicas: u8| {
-        let config =
-            json!({"durable_name": name, "ack_policy": "explicit", "num_replicas": replicas});
-        let request = json!({"stream_name": "S", "config": config});
-        client.api(&format!("CONSUMER.CREATE.S.{name}"), &request)["error"]["err_code"].take()
-    };
     assert_eq!(consumer(&mut client, "one", 1), Value::Null);
     assert_eq!(consumer(&mut client, "three", 3), Value::Null);
     assert_eq!(consumer(&mut client, "one", 3), 10026);
     assert_eq!(consumer(&mut client, "three", 1), 10026);
     client.api_ok("CONSUMER.DELETE.S.three", &Value::Null);
     assert_eq!(consumer(&mut client, "one", 3), Value::Null);
+}
+
+#[test]
+fn consumers_do_not_follow_their_stream_into_a_full_tier() {
+    let (_servers, mut client) = tiered();
+    assert_eq!(stream(&mut client, "CREATE", "S", 3), Value::Null);
+    assert_eq!(consumer(&mut client, "one", 1), Value::Null);
+    assert_eq!(consumer(&mut client, "follower", 0), Value::Null);
+    assert_eq!(stream(&mut client, "UPDATE", "S", 1), 10026);
+    let by_interest = json!({"name": "S", "num_replicas": 3, "retention": "interest"});
+    assert_eq!(client.api("STREAM.UPDATE.S", &by_interest)["error"]["err_code"], 10026);
+    client.api_ok("CONSUMER.DELETE.S.one", &Value::Null);
+    assert_eq!(stream(&mut client, "UPDATE", "S", 1), Value::Null);
 }

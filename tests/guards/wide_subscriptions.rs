@@ -94,3 +94,39 @@ fn the_tokens_of_long_patterns_are_limited_for_an_account() {
     drop(first);
     eventually("there is room again", || subscribes(&mut second, &long(200)).then_some(()));
 }
+
+#[test]
+fn overlapping_imports_do_not_multiply_the_memory_of_a_match() {
+    let import = |stars: usize| {
+        let tokens: Vec<_> = (0..8).map(|at| ["x", "*"][stars >> at & 1]).collect();
+        format!("{{stream: {{account: A, subject: '{}'}}}}\n", tokens.join("."))
+    };
+    let [many, two] = [256, 2].map(|count| (0..count).map(import).collect::<String>());
+    let server = Server::start(&format!(
+        "accounts {{
+            A {{ users: [{{user: a, password: a}}], exports: [{{stream: '>'}}] }}
+            B {{ users: [{{user: b, password: b}}], imports: [{many}] }}
+            C {{ users: [{{user: c, password: c}}], imports: [{two}] }}
+        }}"
+    ));
+    let [mut exporter, mut importer, mut bystander] = ["a", "b", "c"].map(|it| server.client(it));
+    for _ in 0..100 {
+        (0..100).for_each(|_| _ = importer.subscribe("> group"));
+        importer.flush();
+    }
+    let own = bystander.subscribe(">");
+    bystander.flush();
+    let before = server.peak_memory();
+    exporter.publish("x.x.x.x.x.x.x.x", "", "", "");
+    exporter.flush();
+    let grown = server.peak_memory().saturating_sub(before);
+    assert!(grown < 80, "{grown} MiB");
+    assert_eq!(bystander.drain(own).len(), 2);
+    eventually("it warns", || {
+        exporter.publish("x.x.x.x.x.x.x.x", "", "", "");
+        exporter.flush();
+        // A new subscription ends the cached match, and warnings are rate limited.
+        bystander.subscribe(">");
+        server.log().contains("overlapping stream imports").then_some(())
+    });
+}

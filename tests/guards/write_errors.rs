@@ -27,6 +27,8 @@ fn it_refuses_messages_until_it_is_replaced() {
     client.api_ok("STREAM.CREATE.S", &config);
     break_stream(&server, &mut client);
     assert_eq!(client.request("S", "", "m").json()["error"]["err_code"], 10077);
+    let absent = client.api("STREAM.MSG.GET.S", &json!({"seq": 100}));
+    assert_eq!(absent["error"]["err_code"], 10008, "{absent}");
     assert_others_go_on(&server, 1);
 
     client.api_ok("STREAM.DELETE.S", &Value::Null);

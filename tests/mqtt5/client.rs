@@ -54,6 +54,12 @@ impl Hello {
     /// Sends the CONNECT and reads the CONNACK.
     #[track_caller]
     pub fn answer(&self, broker: &Broker) -> Mqtt {
+        self.answer_on(Mqtt::open(broker, self.is_v5))
+    }
+
+    /// Like [`Self::answer`], on a connection that is open.
+    #[track_caller]
+    pub fn answer_on(&self, mut client: Mqtt) -> Mqtt {
         let block = |all: &[Property]| if self.is_v5 { sized(&all.concat()) } else { Vec::new() };
         let mut flags = 0xc0 | u8::from(self.is_clean) << 1;
         let mut rest =
@@ -64,7 +70,6 @@ impl Hello {
             rest.extend([block(&will.properties), text(&will.topic), text(&will.payload)].concat());
         }
         rest.extend(self.user.map(text).concat());
-        let mut client = Mqtt::open(broker, self.is_v5);
         client.send(&packet(
             0x10,
             &[text("MQTT"), vec![4 + u8::from(self.is_v5), flags], rest].concat(),

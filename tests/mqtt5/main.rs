@@ -13,6 +13,7 @@ mod connections;
 mod domains;
 mod forgery;
 mod messages;
+mod outages;
 mod packets;
 mod qos2;
 mod requests;

@@ -1,6 +1,7 @@
 //! The expiry of sessions, and wills.
 
 use crate::client::{Hello, Mqtt};
+use crate::kit::eventually;
 use crate::kit::jwt::{Key, claims_of};
 use crate::packets::*;
 use crate::{Broker, USERS};
@@ -230,6 +231,42 @@ fn a_deleted_consumer_returns_with_its_client() {
     assert_eq!(device.take().payload, "again");
 }
 
+/// The response of a callout service that lets a client in.
+fn admission(issuer: &Key, request: &[u8]) -> String {
+    let asked = &claims_of(request)["nats"];
+    let (key, audience) = (&asked["user_nkey"], &asked["server_id"]["id"]);
+    let nats = json!({"type": "user", "version": 2});
+    let user = issuer.sign(json!({"sub": key, "aud": "$G", "name": "guest", "nats": nats}));
+    let nats = json!({"type": "authorization_response", "version": 2, "jwt": user});
+    issuer.sign(json!({"sub": key, "aud": audience, "nats": nats}))
+}
+
+#[test]
+fn a_login_amid_a_reload_is_judged_anew_before_it_gets_its_session() {
+    let issuer = Key::new(nats_server::auth::nkey::Kind::Account);
+    let callout = format!("auth_callout {{ issuer: {}, auth_users: [all] }}", issuer.public);
+    let config = format!(
+        "authorization {{ timeout: 60, users: [{{user: all, password: all}}], {callout} }}"
+    );
+    let broker = Broker::with("authorization { timeout: 60 }", &config);
+    let silent = Mqtt::open(&broker, true);
+    let (mut service, mut holder) = (broker.client("all"), broker.device("device"));
+    let requests = service.subscribe("$SYS.REQ.USER.AUTH");
+    service.flush();
+    std::thread::scope(|scope| {
+        let guest = scope.spawn(|| Hello::new("device").user("guest", "any").answer(&broker).code);
+        let first = service.next(requests);
+        broker.signal(rustix::process::Signal::HUP);
+        eventually("it has reloaded", || broker.log().contains("Reloaded server").then_some(()));
+        service.publish(&first.reply, "", "", admission(&issuer, &first.body));
+        let second = service.next(requests);
+        service.publish(&second.reply, "", "", "refused");
+        assert_eq!(guest.join().unwrap(), 0x86);
+    });
+    holder.is_quiet();
+    assert_eq!(Hello::new("late").answer_on(silent).code, 0);
+}
+
 #[test]
 fn the_user_of_an_auth_callout_leaves_a_delayed_will() {
     let issuer = Key::new(nats_server::auth::nkey::Kind::Account);
@@ -243,13 +280,7 @@ fn the_user_of_an_auth_callout_leaves_a_delayed_will() {
     std::thread::scope(|scope| {
         scope.spawn(|| drop(hello.connect(&broker)));
         let request = service.next(requests);
-        let asked = &claims_of(&request.body)["nats"];
-        let (key, audience) = (&asked["user_nkey"], &asked["server_id"]["id"]);
-        let nats = json!({"type": "user", "version": 2});
-        let user = issuer.sign(json!({"sub": key, "aud": "$G", "name": "guest", "nats": nats}));
-        let nats = json!({"type": "authorization_response", "version": 2, "jwt": user});
-        let response = issuer.sign(json!({"sub": key, "aud": audience, "nats": nats}));
-        service.publish(&request.reply, "", "", response);
+        service.publish(&request.reply, "", "", admission(&issuer, &request.body));
     });
     assert_eq!(service.next(wills).body, will(1).payload.as_bytes());
 }

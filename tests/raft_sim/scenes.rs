@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use nats_server::base::Mono;
-use nats_server::raft::core::{Action, Core, Inbox, Saved, Source, Start};
+use nats_server::raft::core::{Action, Core, Inbox, Position, Saved, Source, Start, Terms};
 use nats_server::raft::wire::{
     AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, PeerId, PeerState, VoteRequest,
     VoteResponse,
@@ -20,10 +20,14 @@ fn member(is_new: bool) -> Core {
 
 fn member_among(peers: Vec<PeerId>, is_new: bool) -> Core {
     let peers = PeerState { size: peers.len() as u32, peers, ..Default::default() };
+    member_with(Saved { peers, ..Default::default() }, is_new)
+}
+
+fn member_with(saved: Saved, is_new: bool) -> Core {
     let start = Start {
         id: OWN,
         seed: 1,
-        saved: Saved { peers, ..Default::default() },
+        saved,
         new: is_new,
         maybe_lost: false,
         joins: false,
@@ -114,6 +118,20 @@ fn an_empty_member_votes_in_the_next_term_once_all_have_told_theirs() {
     }
 }
 
+/// Its owner would take all messages of the term for new ones, and deliver them again.
+#[test]
+fn an_empty_member_has_not_elected_the_leader_that_it_finds() {
+    let mut core = member(false);
+    live(&mut core, START, entry(1, (0, 0)));
+    tell_term(&mut core, LEADER, 1);
+    tell_term(&mut core, THIRD, 1);
+    assert_eq!(core.vote(), Some(LEADER));
+    assert!(!core.has_elected_leader());
+    assert!(votes(&mut core, LEADER, 2));
+    live(&mut core, START, entry(2, (1, 1)));
+    assert!(core.has_elected_leader());
+}
+
 #[test]
 fn an_empty_member_of_two_votes_at_once() {
     assert!(votes(&mut member_among(vec![OWN, LEADER], false), LEADER, 2));
@@ -176,4 +194,26 @@ fn a_busy_follower_is_healthy_and_a_stuck_one_is_not() {
         assert!(!core.is_current(now));
         assert_eq!(core.is_healthy(now), index < 25, "at {index}");
     }
+}
+
+#[test]
+fn a_member_that_has_lost_the_growth_of_its_group_does_not_lead_alone() {
+    let (mut core, later) = (member_among(vec![OWN], false), START.after(Duration::from_secs(60)));
+    core.set_assigned(vec![OWN, LEADER, THIRD]);
+    core.tick(later);
+    for peer in [LEADER, THIRD] {
+        assert!(core.is_candidate());
+        let vote = VoteResponse { term: core.term(), peer, granted: true, empty: true };
+        core.vote_response(later, vote);
+    }
+    assert!(core.is_leader());
+}
+
+#[test]
+fn the_size_of_a_new_group_does_not_shrink_one_with_a_log() {
+    let peers = PeerState { size: 3, peers: vec![OWN, LEADER, THIRD], ..Default::default() };
+    let terms = Terms::new(Position { term: 1, index: 5 });
+    let mut core = member_with(Saved { peers, terms, ..Default::default() }, false);
+    core.set_boot_size(2).unwrap();
+    assert_eq!(core.size(), 3);
 }

@@ -174,7 +174,7 @@ impl JetStreamLimits {
 pub struct Limits {
     /// Subscriptions.
     pub subs: i64,
-    /// Not used by servers.
+    /// Not enforced, with a warning.
     pub data: i64,
     /// Largest payload.
     pub payload: i64,

@@ -98,8 +98,9 @@ impl Limits {
             subscribe: _,
             resp: _,
             subs: _,
-            data: _,
             payload: _,
+            // Callers warn that this is not enforced.
+            data: _,
         } = self;
         if *proxy_required && !source.proxied {
             return Err(Restriction::Proxy);

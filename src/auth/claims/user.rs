@@ -139,7 +139,7 @@ pub struct Limits {
     pub times_location: String,
     /// Most subscriptions.
     pub subs: Option<i64>,
-    /// Not used by servers.
+    /// Not enforced; see [`DATA_IGNORED`].
     pub data: Option<i64>,
     /// Largest payload.
     pub payload: Option<i64>,
@@ -162,7 +162,16 @@ fn networks<'de, D: serde::Deserializer<'de>>(reader: D) -> Result<Vec<String>, 
     Ok(parts.filter(|part| !part.is_empty()).collect())
 }
 
+/// The warning about a `data` limit. Nothing defines what it counts, or over which time, and JWTs
+/// that are in use have any value there.
+pub const DATA_IGNORED: &str = "the limit \"data\" is not enforced";
+
 impl Limits {
+    /// Whether `data` is set. Claims that leave it out have 0.
+    pub fn limits_data(&self) -> bool {
+        self.data > Some(0)
+    }
+
     /// Sets limits that the claims leave out.
     pub(super) fn fill(&mut self, limit: i64) {
         for missing in [&mut self.subs, &mut self.data, &mut self.payload] {

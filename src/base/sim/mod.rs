@@ -83,6 +83,8 @@ struct Shared {
     /// Nanoseconds that the running task has spent on its disk. Its output, the tasks that it
     /// spawns and its next poll wait that long.
     owed: AtomicU64,
+    /// See [`World::limit_delays`]; in nanoseconds.
+    delay_max: AtomicU64,
     rng: Mutex<Rng>,
     alarms: Mutex<time::Alarms>,
     net: Mutex<net::Network>,
@@ -103,6 +105,7 @@ impl World {
             settings,
             now: AtomicU64::new(0),
             owed: AtomicU64::new(0),
+            delay_max: AtomicU64::new(u64::MAX),
             net: Mutex::new(net::Network::new(settings, rng.next_u64())),
             rng: Mutex::new(rng),
             alarms: Mutex::default(),
@@ -130,8 +133,14 @@ impl World {
         self.0.rng.lock().below(n)
     }
 
+    /// From now on, no delay of the network, a job or a task is longer than `max`.
+    pub fn limit_delays(&self, max: Duration) {
+        self.0.delay_max.store(nanos(max), Ordering::Relaxed);
+        self.0.net.lock().limit_delay(max);
+    }
+
     fn draw(&self, delay: &Delay) -> u64 {
-        delay.draw(&mut self.0.rng.lock())
+        delay.draw(&mut self.0.rng.lock()).min(self.0.delay_max.load(Ordering::Relaxed))
     }
 
     /// See [`super::Env::buggify`].

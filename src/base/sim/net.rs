@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 /// Most unread bytes in one direction of a connection before writes would block.
 const WINDOW: usize = 256 * 1024;
@@ -136,6 +137,11 @@ impl Network {
         !self.cuts.contains(&(from, to)) && !self.unpowered.contains(&to)
     }
 
+    pub(super) fn limit_delay(&mut self, max: Duration) {
+        let delay = &mut self.settings.network;
+        (delay.usual, delay.rare) = (delay.usual.min(max), delay.rare.min(max));
+    }
+
     pub(super) fn latency(&mut self) -> u64 {
         LATENCY_MIN_NS + self.settings.network.draw(&mut self.rng)
     }
@@ -203,6 +209,10 @@ impl Network {
             end.reader.take().into_iter().for_each(Waker::wake);
         }
         if is_refused {
+            // Input after the close aborts the connection, with the output that has not left yet.
+            if !std::mem::replace(&mut end.is_reset, true) {
+                self.lose_tail(id.peer());
+            }
             self.send(world, id.peer(), Segment::Reset);
         }
     }

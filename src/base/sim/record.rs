@@ -76,6 +76,11 @@ impl World {
         self.0.record.lock().log.clone()
     }
 
+    /// The lines of [`World::log`] after the first `count`.
+    pub fn log_after(&self, count: usize) -> Vec<LogLine> {
+        self.0.record.lock().log[count..].to_vec()
+    }
+
     /// The run so far.
     pub fn summary(&self) -> Summary {
         self.0.record.lock().summary.clone()

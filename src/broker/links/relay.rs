@@ -371,7 +371,7 @@ impl Relay {
             _ if trace.as_ref().is_some_and(|trace| trace.only) => Reply::new(),
             reply => {
                 let owed = Owed { measured: measured.clone(), ..hop.owed(reply, by.now) };
-                let reply = exporter.relay(&self.hub).owe(owed);
+                let reply = exporter.relay(&self.hub).expect_response(owed);
                 if let Some(measured) = measured {
                     measured.expect_remote(exporter, &reply);
                 }
@@ -407,7 +407,7 @@ impl Relay {
     /// destination.
     fn owe_trace(self: &Arc<Self>, trace: &Trace, by: &Publisher<'_>) -> Reply {
         let terms = Terms { response: ServiceResponse::Stream, ..Terms::default() };
-        self.owe(Owed {
+        self.expect_response(Owed {
             requester: Arc::downgrade(&trace.account),
             reply: trace.dest.as_slice().into(),
             terms,
@@ -417,7 +417,7 @@ impl Relay {
     }
 
     /// Adds a pending response and returns the reply subject for the responder.
-    fn owe(self: &Arc<Self>, owed: Owed) -> Reply {
+    fn expect_response(self: &Arc<Self>, owed: Owed) -> Reply {
         self.owe_all(|pending| pending.add(owed))
     }
 
@@ -535,7 +535,7 @@ impl Relay {
                     since: by.now,
                     measured: None,
                 };
-                requester.relay(&self.hub).owe(back)
+                requester.relay(&self.hub).expect_response(back)
             }
         };
         // Messages of a consumer keep their subject.

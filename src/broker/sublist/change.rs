@@ -121,6 +121,33 @@ impl Sublist {
         Ok(())
     }
 
+    /// Tells other servers that a subscription has ended, while it still gets what they have sent.
+    pub fn withdraw(&self, sub: &Arc<Subscription>) {
+        let literal = self.going(sub.clone()).literal;
+        let mut index = self.index.write();
+        // Only a subscription that is in the index is counted.
+        if !index.remove(literal, sub) {
+            return;
+        }
+        index.insert(literal, sub.clone());
+        let counted = index.interests.iter().filter_map(|it| Some((it.clone(), it.key(sub)?)));
+        let counted: Vec<_> = counted.collect();
+        counted.iter().for_each(|(interest, key)| interest.count(key, weight(sub, false)));
+        sub.set_withdrawn();
+        drop(index);
+        counted.into_iter().for_each(|(interest, key)| interest.announce(std::iter::once(key)));
+    }
+
+    /// Completes when the servers of the cluster know the current interest, and what they sent before
+    /// has arrived. The caller needs a timeout.
+    pub async fn flush_routes(&self) {
+        let pongs: Vec<_> = self.interests().iter().flat_map(|it| it.round_trips()).collect();
+        for pong in pongs {
+            // A route that has closed brings nothing more.
+            let _ = pong.await;
+        }
+    }
+
     /// Removes a subscription; returns whether it was there.
     pub fn remove(&self, sub: &Arc<Subscription>) -> bool {
         self.remove_batch([sub]) == 1

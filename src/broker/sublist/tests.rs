@@ -164,19 +164,19 @@ mod model {
 #[test]
 fn cached_matches_are_stale_before_peers_hear_of_a_subscription() {
     use crate::broker::Kind;
-    use crate::broker::interest::{Teller, Wish};
+    use crate::broker::interest::{Announcer, Wish};
 
     /// Notes the list's generation at each announcement.
     #[derive(Debug)]
     struct Peer(Sublist, AtomicU64);
-    impl Teller for Peer {
+    impl Announcer for Peer {
         fn tell(&self, _: &str, _: &[Wish<'_>]) {
             self.1.store(self.0.generation(), Ordering::Relaxed);
         }
     }
     let peer = Arc::new(Peer(Sublist::new(Seed(1)), AtomicU64::new(0)));
-    let (list, teller) = (&peer.0, Arc::<Peer>::downgrade(&peer));
-    list.follow(&Arc::new(Interest::new(Seed(1), "A", Kind::Route, Weak::new(), teller)));
+    let (list, announcer) = (&peer.0, Arc::<Peer>::downgrade(&peer));
+    list.follow(&Arc::new(Interest::new(Seed(1), "A", Kind::Route, Weak::new(), announcer)));
     list.insert(sub("foo", "", "1")).unwrap();
     assert_eq!(peer.1.load(Ordering::Relaxed), list.generation());
 }

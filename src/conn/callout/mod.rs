@@ -17,6 +17,7 @@ pub(super) use judge::decides;
 use crate::auth::authenticator::Refusal;
 use crate::auth::claims::authorization::{Request, Response};
 use crate::auth::claims::sources::{Restriction, Source};
+use crate::auth::claims::user::DATA_IGNORED;
 use crate::auth::claims::{self, Claims, User};
 use crate::auth::nkey::{CurveKeyPair, KeyPair, Kind, PublicKey};
 use crate::auth::permissions::CheckerIds;
@@ -27,7 +28,7 @@ use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, Service, Subscription, service};
 use crate::config::operator::AuthCallout;
 use hashbrown::HashMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -47,6 +48,8 @@ pub struct Callout {
     checker_ids: CheckerIds,
     /// Inboxes for responses, by account id.
     inboxes: Mutex<HashMap<u32, Arc<Inbox>>>,
+    /// Logs the first user with a `data` limit.
+    data_warning: Once,
 }
 
 /// The parameters of one authorization request.
@@ -97,6 +100,7 @@ impl Callout {
             curve,
             checker_ids: checker_ids.clone(),
             inboxes: Mutex::new(Rank::Leaf, HashMap::new()),
+            data_warning: Once::new(),
         }
     }
 
@@ -210,6 +214,11 @@ impl Callout {
             };
             refused(format!("authorized user {on} {how}"))
         })?;
+        if claims.body.limits.limits_data() {
+            self.data_warning.call_once(|| {
+                self.hub.log.warn(format_args!("A user of an auth callout: {DATA_IGNORED}"));
+            });
+        }
         Ok(Named { claims, jwt: response.body.jwt.into(), in_range })
     }
 

@@ -38,7 +38,7 @@ impl Session {
             Err(self.violation(&refusal, &options))
         } else {
             self.who.client.stop_auth_timer();
-            self.identify(&options, None).await
+            self.identify_for_login(&options, None).await
         };
         let entered = outcome.and_then(|proven| {
             self.state.awaits_connect = false;
@@ -107,7 +107,7 @@ impl Session {
         }
         let same = before.is_some_and(|before| before.credentials() == options.credentials());
         let proof = self.proof.take().filter(|_| same);
-        let proven = self.identify(&options, proof).await?;
+        let proven = self.identify_for_login(&options, proof).await?;
         if options.new_account || !options.account.is_empty() {
             let refusal = Refusal::Unknown { detail: "account designation in CONNECT" };
             return Err(self.violation(&refusal, &options));
@@ -126,7 +126,8 @@ impl Session {
     ) -> Result<(), CloseReason> {
         self.who.client.stop_auth_timer();
         self.remember(&options);
-        let proven = self.identify(&options, None).await?;
+        self.state.awaits_connect = false;
+        let proven = self.identify_for_login(&options, None).await?;
         self.admit(options, *proven, false)
     }
 
@@ -188,6 +189,24 @@ impl Session {
             client.send_ok();
         }
         Ok(())
+    }
+
+    /// [`Session::identify`], repeated if a reload comes meanwhile. A login has effects of its own,
+    /// such as the takeover of an MQTT session, so a later check would not do.
+    async fn identify_for_login(
+        &mut self,
+        options: &Arc<Connect>,
+        mut proof: Option<Secret>,
+    ) -> Result<Box<Identity>, CloseReason> {
+        loop {
+            let reloaded = self.is_outdated().then(|| self.load_settings());
+            let proven = self.identify(options, proof).await?;
+            if !self.is_outdated() {
+                reloaded.inspect(|settings| self.follow(settings));
+                return Ok(proven);
+            }
+            proof = proven.proof;
+        }
     }
 
     /// Authenticates the client. On failure, the client has been sent the error or is closing.
@@ -348,8 +367,7 @@ impl Session {
     }
 
     /// Authenticates the client again after a reload. It stays with its current permissions, or is
-    /// disconnected. As upstream, this includes a client that has not sent CONNECT yet and must
-    /// authenticate now.
+    /// disconnected. This includes a client that has worked without CONNECT and must authenticate now.
     pub(super) async fn authenticate_again(&mut self) {
         let options = self.options.clone().unwrap_or_default();
         if self.lost_proxy() {

@@ -8,6 +8,7 @@ use crate::broker::endpoint::flag;
 use crate::broker::no_responders;
 use crate::broker::{Batch, CloseReason, Matched, Post, Publication, Subscription};
 use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
+use crate::conn::targets::Sent;
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::{headers, subject};
 use std::ops::ControlFlow;
@@ -70,6 +71,10 @@ impl Caller {
                 return;
             }
         };
+        if let Some(target) = self.denied_target(p, &result) {
+            self.publish_denied(batch, &target);
+            return;
+        }
         match self.check_reply(p, &result, by.now) {
             Reply::Keep => {}
             Reply::Remove => return self.publish_without_reply(state, batch, by, p, result),
@@ -99,6 +104,20 @@ impl Caller {
         if !is_plain || !self.ctx().hub.cluster_holds(&request) {
             self.nobody_responds(batch, subject, reply);
         }
+    }
+
+    /// A denied subject that an admitted message tells JetStream to publish to.
+    #[inline(always)]
+    pub(in crate::conn) fn denied_target(
+        &self,
+        p: &Publication<'_>,
+        result: &Matched,
+    ) -> Option<Vec<u8>> {
+        let user = self.permissions.as_ref().filter(|user| user.has_denials())?;
+        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
+        let (to, may_be_relayed) = (result.delivered_as(p.subject), result.may_be_relayed());
+        let Publication { header_size, payload, .. } = *p;
+        from.denied_target(user, &Sent { to, header_size, payload, may_be_relayed })
     }
 
     /// Checks the reply subject of an admitted message.

@@ -79,6 +79,8 @@ impl Caller {
 pub(in crate::conn) struct State {
     pub(in crate::conn) limits: Limits,
     pub(super) awaits_connect: bool,
+    /// Whether any operation was processed. Without authentication, none has to be a CONNECT.
+    has_begun: bool,
     pub(super) verbose: bool,
     pub(super) pedantic: bool,
     pub(super) no_responders: bool,
@@ -156,6 +158,7 @@ impl Session {
         let state = State {
             limits: settings.limits(false),
             awaits_connect: settings.authenticator_for(client.listener).required(),
+            has_begun: false,
             verbose: true,
             pedantic: true,
             no_responders: false,
@@ -269,6 +272,7 @@ impl Session {
         self.need = 0;
         batch.watch_congestion(&self.who.hub);
         let (used, turn) = self.operations(data, batch, now);
+        self.state.has_begun |= used > 0;
         batch.flush(&self.who.publisher(now), data);
         if std::mem::take(&mut self.state.active) {
             self.who.client.last.store(now.0, Ordering::Relaxed);
@@ -399,13 +403,42 @@ impl Session {
         self.who.ctx().settings.load().generation != self.settings_generation
     }
 
-    /// Applies new settings after a reload by authenticating the client again.
+    /// Applies new settings after a reload. A client that is in is authenticated again.
     pub(in crate::conn) async fn take_over_settings(&mut self) {
+        let settings = self.load_settings();
+        if self.options.is_none() && !self.state.has_begun {
+            self.await_login(&settings);
+        }
+        if !self.state.awaits_connect {
+            self.authenticate_again().await;
+        }
+        self.follow(&settings);
+    }
+
+    /// Has a client that has sent nothing yet log in by these settings. Its deadline stays.
+    fn await_login(&mut self, settings: &Settings) {
+        let client = &self.who.client;
+        let is_required = settings.authenticator_for(client.listener).required();
+        if !is_required {
+            client.stop_auth_timer();
+        } else if !self.state.awaits_connect {
+            client.start_auth_timer(settings.auth_timeout_for(client.listener));
+        }
+        client.set_trace();
+        (self.state.awaits_connect, self.state.limits) = (is_required, settings.limits(false));
+    }
+
+    /// Switches to the current settings. The caller must judge the client by them.
+    pub(super) fn load_settings(&mut self) -> Arc<Settings> {
         let settings = self.who.ctx().settings.load_full();
         self.settings_generation = settings.generation;
         self.state.max_sub_tokens = usize::from(settings.options.max_sub_tokens);
         self.who.uncached = self.who.hub.no_match_cache.load(Ordering::Relaxed);
-        self.authenticate_again().await;
+        settings
+    }
+
+    /// Tells the reload that brought these settings that the client is judged.
+    pub(super) fn follow(&mut self, settings: &Settings) {
         // A client that is being closed keeps its old receiver, so that the reload waits until it
         // is gone.
         if self.who.endpoint.closing().is_none() {

@@ -45,9 +45,13 @@ impl Caller {
             }
             Asked::Traced(trace) => trace,
         };
-        match batch.admit(by, p).map(|result| (self.check_reply(p, &result, by.now), result)) {
-            Err(result) => {
-                trace.refuse(&self.publish_denied(batch, result.delivered_as(p.subject)));
+        let admitted = match batch.admit(by, p) {
+            Ok(result) => self.denied_target(p, &result).map_or(Ok(result), Err),
+            Err(result) => Err(result.delivered_as(p.subject).to_vec()),
+        };
+        match admitted.map(|result| (self.check_reply(p, &result, by.now), result)) {
+            Err(denied) => {
+                trace.refuse(&self.publish_denied(batch, &denied));
             }
             Ok((Reply::Refuse, _)) => {
                 trace.refuse(&self.reply_denied(batch, p.reply));

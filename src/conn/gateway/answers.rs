@@ -26,7 +26,7 @@ impl Context {
         if has_headers && endpoint.flags() & flag::HEADERS == 0 {
             return false;
         }
-        if self.hub.drops_on(endpoint, account) {
+        if !account.is_system && self.hub.drops_on(endpoint, account) {
             return true;
         }
         let line = || -> Result<Vec<u8>, Unfit> {

@@ -5,7 +5,7 @@ use super::remote::Remote;
 use super::telling::Audience;
 use crate::base::Env;
 use crate::base::lock::{Guard, Mutex, Rank};
-use crate::broker::interest::Teller;
+use crate::broker::interest::Announcer;
 use crate::config::Options;
 use crate::config::gateway::GatewayOptions;
 use crate::config::operator::OcspMode;
@@ -58,7 +58,7 @@ impl Gateways {
     }
 
     /// Announces interest to other clusters.
-    pub fn teller(&self) -> Weak<dyn Teller> {
+    pub fn announcer(&self) -> Weak<dyn Announcer> {
         Arc::<Audience>::downgrade(&self.audience) as _
     }
 

@@ -2,7 +2,7 @@
 
 use super::Gateway;
 use super::gossip::{ALL_SUBS_END, ALL_SUBS_START};
-use crate::broker::interest::{Teller, Wish};
+use crate::broker::interest::{Announcer, Wish};
 use crate::broker::{Account, Kind};
 use crate::wire::server_info::{ServerInfo, line};
 use arc_swap::ArcSwap;
@@ -78,7 +78,7 @@ impl Audience {
     }
 }
 
-impl Teller for Audience {
+impl Announcer for Audience {
     fn tell(&self, account: &str, wishes: &[Wish<'_>]) {
         let links = self.inbound.load();
         // All gateways get the same lines.

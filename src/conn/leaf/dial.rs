@@ -9,7 +9,7 @@ use crate::config::url::Url;
 use crate::conn::context::Context;
 use crate::tls::session::TlsSession;
 use crate::wire::websocket::Framing;
-use crate::wire::websocket::handshake::{Agreed, Opening, head_len};
+use crate::wire::websocket::handshake::{Negotiated, Opening, head_len};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Leaf {
         });
         let answer = env.clock().timeout(remote.first_info_timeout, asking).await;
         let answer = answer.unwrap_or_else(|| Err("i/o timeout".to_owned()));
-        let Agreed { compressed, unmasked } = answer.map_err(|problem| {
+        let Negotiated { compressed, unmasked } = answer.map_err(|problem| {
             self.log_error(&format!("Error soliciting websocket connection: {problem}"));
             CloseReason::ReadError
         })?;

@@ -9,6 +9,7 @@ use crate::base::Mono;
 use crate::broker::Account;
 use crate::broker::links::JETSTREAM_LOCAL;
 use crate::conn::replies::{Reply, Requester, destinations};
+use crate::conn::targets::Sent;
 use crate::wire::parser::parse_size;
 use crate::wire::peer::Message;
 use crate::wire::subject::{self, is_internal, split_return_path};
@@ -68,7 +69,10 @@ impl Inbound<'_> {
         if is_chosen_hub {
             return Verdict::Deliver;
         }
-        if !self.may_end_up(user, subject, is_listed) {
+        let from = Requester { ctx: &leaf.ctx, account: self.account, endpoint: &leaf.endpoint };
+        if !self.may_end_up(user, subject, is_listed)
+            || user.has_denials() && names_denied_target(&from, user, subject, message)
+        {
             return Verdict::Drop;
         }
         // With a reply subject, this ack also asks for the consumer's next messages.
@@ -76,7 +80,6 @@ impl Inbound<'_> {
             return Verdict::DeliverBare;
         }
         let reply = without_path(message.reply);
-        let from = Requester { ctx: &leaf.ctx, account: self.account, endpoint: &leaf.endpoint };
         if reply.is_empty() || self.is_response(reply) || from.may_get_response(user, reply) {
             return Verdict::Deliver;
         }
@@ -117,6 +120,23 @@ impl Inbound<'_> {
             false => to == subject || user.can_publish(to),
         };
         destinations(self.account, subject).is_none_or(|all| all.iter().all(allows))
+    }
+}
+
+/// Whether a message to `subject` tells JetStream to publish where the user is denied that.
+fn names_denied_target(
+    from: &Requester<'_>,
+    user: &Checker,
+    subject: &[u8],
+    message: &Message<'_>,
+) -> bool {
+    let Message { header_size, payload, .. } = *message;
+    let names = |to: &[u8]| {
+        from.denied_target(user, &Sent { to, header_size, payload, may_be_relayed: true }).is_some()
+    };
+    match destinations(from.account, subject) {
+        Some(all) => all.iter().any(|to| names(to)),
+        None => names(subject),
     }
 }
 

@@ -5,7 +5,7 @@ use super::mqtt_permissions::extend_for_mqtt;
 use crate::auth::permissions::{Checker, CheckerIds};
 use crate::auth::users::{Permissions, SubjectPermission};
 use crate::broker::endpoint::Owner;
-use crate::broker::interest::{Interest, Teller};
+use crate::broker::interest::{Announcer, Interest};
 use crate::broker::{Account, CloseReason, Kind};
 use crate::conn::context::Phase;
 use crate::conn::peer::pulse::Pulsing;
@@ -71,9 +71,9 @@ impl Leaf {
     pub(super) fn join(self: &Arc<Self>) {
         self.announce_domain();
         let (account, seed) = (self.account(), self.ctx.hub.seed);
-        let teller: Weak<dyn Teller> = Arc::<Self>::downgrade(self) as _;
+        let announcer: Weak<dyn Announcer> = Arc::<Self>::downgrade(self) as _;
         let except = Arc::downgrade(&self.endpoint);
-        let interest = Interest::new(seed, &account.name, self.kind(), except, teller);
+        let interest = Interest::new(seed, &account.name, self.kind(), except, announcer);
         let interest = Arc::new(match self.ctl().isolated {
             true => interest.without_leafs(),
             false => interest,

@@ -51,7 +51,7 @@ use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
-use crate::broker::interest::{Interest, NO_CLUSTER, Teller, Wish};
+use crate::broker::interest::{Announcer, Interest, NO_CLUSTER, Wish};
 use crate::broker::links::ImportId;
 use crate::broker::{Account, CloseReason, Endpoint, Kind, Subscription};
 use crate::config::cluster::CompressionOptions;
@@ -268,7 +268,7 @@ impl Leaf {
     }
 }
 
-impl Teller for Leaf {
+impl Announcer for Leaf {
     fn tell(&self, account: &str, wishes: &[Wish<'_>]) {
         // A hub also announces JetStream's subjects, for leaf nodes with an empty
         // `default_js_domain`.

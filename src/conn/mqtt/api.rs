@@ -80,14 +80,22 @@ impl ApiError {
     pub(super) const NO_STREAM: u32 = 10059;
     pub(super) const WRONG_SEQUENCE: u32 = 10071;
     const STORE_FAILED: u32 = 10077;
+    const STREAM_OFFLINE: u32 = 10118;
+    const CONSUMER_OFFLINE: u32 = 10119;
 
     pub(super) fn is(&self, wanted: u32) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == wanted)
     }
 
+    /// The error for an answer that no leader has given.
+    pub(super) fn no_leader() -> Self {
+        Self::Refused { code: Self::UNAVAILABLE, description: "there is no leader".to_owned() }
+    }
+
     /// Whether the request may succeed later, as when a stream has no leader.
     pub(super) fn is_temporary(&self) -> bool {
-        self.is(Self::UNAVAILABLE) || matches!(self, Self::Timeout { .. })
+        let codes = [Self::UNAVAILABLE, Self::STREAM_OFFLINE, Self::CONSUMER_OFFLINE];
+        codes.into_iter().any(|code| self.is(code)) || matches!(self, Self::Timeout { .. })
     }
 
     /// Whether a message to be deleted is gone already.
@@ -373,7 +381,7 @@ impl Api {
         payload: &[u8],
         stored: Stored,
     ) {
-        stored.client.owe();
+        stored.client.expect_ack();
         let (reply, number) = self.reply(kind::STORE, "");
         posts.post(&self.post(subject, &reply, headers, payload));
         self.waiting.lock().insert(number, Waiting::Stored(stored));

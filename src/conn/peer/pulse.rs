@@ -6,9 +6,11 @@ use crate::broker::CloseReason;
 use crate::config::cluster::CompressionOptions;
 use crate::conn::compression;
 use crate::conn::throttle::Throttle;
+use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The keep-alive state and round trip time of a connection.
 #[derive(Debug)]
@@ -17,8 +19,12 @@ pub(in crate::conn) struct Pulse {
     ping_sent: Option<Mono>,
     /// PINGs since the peer last showed that it reads.
     pings_out: i64,
-    /// PONGs beyond these say nothing about the round trip time; see [`ReadProgress`].
-    pongs_due: u32,
+    /// PINGs that were sent.
+    pings: u64,
+    /// Their PONGs. Further ones say nothing about the round trip time; see [`ReadProgress`].
+    pongs: u64,
+    /// Who waits for which PONG.
+    waiting: VecDeque<(u64, oneshot::Sender<()>)>,
     /// When input last arrived.
     pub last_in: Mono,
     /// The rate limits of a leaf node that connected to this server.
@@ -31,7 +37,9 @@ impl Pulse {
             rtt: Duration::ZERO,
             ping_sent: None,
             pings_out: 0,
-            pongs_due: 0,
+            pings: 0,
+            pongs: 0,
+            waiting: VecDeque::new(),
             last_in: now,
             throttle: None,
         }
@@ -86,17 +94,30 @@ pub(in crate::conn) trait Pulsing:
     }
 
     fn send_ping(&self) {
-        let now = self.ctx.hub.env.clock().now();
+        let (now, may_ping) = (self.ctx.hub.env.clock().now(), self.may_ping());
         {
             let mut pulse = self.pulse();
             pulse.pings_out += 1;
-            pulse.pongs_due = pulse.pongs_due.saturating_add(1);
+            pulse.pings += u64::from(may_ping);
             pulse.ping_sent = Some(now);
         }
-        if !self.may_ping() {
+        if !may_ping {
             return;
         }
         self.send(b"PING\r\n");
+    }
+
+    /// Sends a PING that does not count towards a stale connection. The result completes with its PONG.
+    fn request_pong(&self) -> oneshot::Receiver<()> {
+        let (now, (waiter, pong)) = (self.ctx.hub.env.clock().now(), oneshot::channel());
+        {
+            let pulse = &mut *self.pulse();
+            pulse.pings += 1;
+            pulse.ping_sent = Some(now);
+            pulse.waiting.push_back((pulse.pings, waiter));
+        }
+        self.send(b"PING\r\n");
+        pong
     }
 
     /// Handles a PONG.
@@ -108,8 +129,13 @@ pub(in crate::conn) trait Pulsing:
         let rtt = {
             let mut pulse = self.pulse();
             pulse.pings_out = 0;
-            let is_asked = pulse.pongs_due > 0;
-            pulse.pongs_due -= u32::from(is_asked);
+            let is_asked = pulse.pongs < pulse.pings;
+            pulse.pongs += u64::from(is_asked);
+            let pongs = pulse.pongs;
+            if let Some((_, waiter)) = pulse.waiting.pop_front_if(|(at, _)| *at <= pongs) {
+                // The waiter may have given up.
+                let _ = waiter.send(());
+            }
             if let Some(sent) = pulse.ping_sent.filter(|_| is_asked) {
                 pulse.rtt = now.since(sent).max(Duration::from_nanos(1));
             }

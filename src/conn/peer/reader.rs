@@ -338,7 +338,8 @@ impl Read<'_> {
         Ok(())
     }
 
-    fn flush(&mut self) {
+    /// Delivers the messages that were read so far.
+    pub(in crate::conn) fn flush(&mut self) {
         self.batch.flush(&self.source.publisher(self.connection, self.now), self.data);
     }
 

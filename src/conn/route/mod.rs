@@ -46,11 +46,13 @@ use crate::broker::endpoint::Owner;
 use crate::broker::{Account, CloseReason, Endpoint, Subscription};
 use crate::config::listener::ListenerKind;
 use crate::config::url::Url;
+use crate::conn::peer::pulse::Pulsing;
 use crate::model::ClientInfo;
 use crate::wire::server_info::ServerInfo;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 
 /// The destination of a solicited route.
 #[derive(Clone, Debug)]
@@ -175,6 +177,10 @@ impl Owner for Route {
         let name = self.ctl().remote.as_ref().map(|remote| remote.server_name.clone());
         let name = name.unwrap_or_default();
         ClientInfo { id: self.rid(), name, kind: "Router", ..ClientInfo::default() }
+    }
+
+    fn round_trip(&self) -> Option<oneshot::Receiver<()>> {
+        self.may_ping().then(|| self.request_pong())
     }
 
     fn slow_consumer(&self) {}

@@ -4,7 +4,7 @@ use super::telling::{Audience, Carries, Pinned, place};
 use super::{Route, Target};
 use crate::base::limits::ROUTE_POOL_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
-use crate::broker::interest::Teller;
+use crate::broker::interest::Announcer;
 use crate::broker::return_path::ReturnPath;
 use crate::model::short_hash;
 use crate::tls::PeerTls;
@@ -107,7 +107,7 @@ impl Routes {
     }
 
     /// Announces interest to other servers.
-    pub fn teller(&self) -> Weak<dyn Teller> {
+    pub fn announcer(&self) -> Weak<dyn Announcer> {
         Arc::<Audience>::downgrade(&self.audience) as _
     }
 

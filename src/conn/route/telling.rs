@@ -2,9 +2,10 @@
 
 use crate::auth::permissions::Checker;
 use crate::broker::Endpoint;
-use crate::broker::interest::{NO_CLUSTER, Teller, Wish};
+use crate::broker::interest::{Announcer, NO_CLUSTER, Wish};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 
 /// The routes to which interest is announced.
 #[derive(Debug, Default)]
@@ -122,13 +123,19 @@ impl Link {
     }
 }
 
-impl Teller for Audience {
+impl Announcer for Audience {
     fn tell(&self, account: &str, wishes: &[Wish<'_>]) {
         let links = self.links.load();
         links
             .iter()
             .filter(|link| link.carries(account))
             .for_each(|link| link.tell(account, wishes));
+    }
+
+    fn round_trips(&self, account: &str) -> Vec<oneshot::Receiver<()>> {
+        let links = self.links.load();
+        let links = links.iter().filter(|link| link.carries(account));
+        links.filter_map(|link| link.endpoint.owner()?.round_trip()).collect()
     }
 }
 

@@ -1,10 +1,12 @@
 //! Requests about an account.
 
-use super::Call;
+use super::{Call, Mode};
 use crate::base::json;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::common::response::Answer;
+use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata::API_LEVEL;
+use crate::jetstream::plan::assignment::{Assigned, consumer_replicas};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::usage::{TIERS, tier_of};
 use crate::model::{StorageType, StreamConfig};
@@ -84,27 +86,44 @@ struct ApiStats {
 }
 
 /// A stream, and what it uses.
-pub(in crate::jetstream) struct Used {
-    pub config: Arc<StreamConfig>,
+struct Used {
+    config: Arc<StreamConfig>,
     /// The replicas of each consumer.
-    pub consumers: Vec<usize>,
+    consumers: Vec<usize>,
 }
 
-/// `INFO`.
-pub(super) fn info(call: &Call<'_>) -> Answer {
-    let used = |stream: Arc<Stream>| Used {
-        config: stream.config(),
-        consumers: vec![1; stream.num_consumers()],
+/// The account's streams on all servers.
+fn streams(call: &Call<'_>) -> Result<Vec<Used>, ApiError> {
+    let Mode::Clustered(cluster) = &call.mode else {
+        let used = |stream: Arc<Stream>| Used {
+            config: stream.config(),
+            consumers: vec![1; stream.num_consumers()],
+        };
+        return Ok(call.account.streams().into_iter().map(used).collect());
     };
-    let streams: Vec<_> = call.account.streams().into_iter().map(used).collect();
-    Ok(describe(call, &streams))
+    let used = |one: &Assigned| {
+        let config = one.stream.config.clone();
+        let replicas = one.consumers.values().map(|it| consumer_replicas(&it.config, &config));
+        Used { consumers: replicas.collect(), config }
+    };
+    let name = &call.account.account.name;
+    cluster.meta.read_proposed_table(|table| table.of_account(name).map(used).collect())
 }
 
-/// The usage and limits of an account with these streams.
-pub(super) fn describe(call: &Call<'_>, streams: &[Used]) -> Vec<u8> {
+/// `ACCOUNT.PURGE.<account>`, from the system account. `start` begins or proposes the deletion.
+pub(super) fn purge(name: &str, start: impl FnOnce() -> Result<(), ApiError>) -> Answer {
+    if name.contains(['/', '\\']) {
+        return Err(errors::stream_general_error("account name can not contain path separators"));
+    }
+    start()?;
+    Ok(b"{\"initiated\":true}".to_vec())
+}
+
+/// `INFO`: the account's usage and limits.
+pub(super) fn info(call: &Call<'_>) -> Answer {
     let account = call.account;
     let (mut all, mut tiers) = (Tier::default(), BTreeMap::<String, Tier>::new());
-    for stream in streams {
+    for stream in &streams(call)? {
         all.add(stream);
         all.consumers += stream.consumers.len();
         tiers.entry(TIERS[tier_of(&stream.config)].to_owned()).or_default().add(stream);
@@ -127,10 +146,10 @@ pub(super) fn describe(call: &Call<'_>, streams: &[Used]) -> Vec<u8> {
     for (name, limits) in &limits.tiers {
         tiers.entry(name.clone()).or_default().limits = limits.into();
     }
-    json::compact(&AccountInfo {
+    Ok(json::compact(&AccountInfo {
         all,
         domain: &account.ctx.options.load().domain,
         api: ApiStats { level: API_LEVEL, total, errors },
         tiers,
-    })
+    }))
 }

@@ -1,6 +1,7 @@
 //! Requests about consumers.
 
-use super::{Call, RESET};
+use super::cluster::consumers::{propose_config, propose_create, propose_delete};
+use super::{Call, Mode, RESET, Role};
 use crate::base::duration::GoDuration;
 use crate::base::json::{self, is_zero};
 use crate::jetstream::common::response::{Answer, success};
@@ -8,7 +9,7 @@ use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config;
-use crate::jetstream::stream::STREAM_IDENTITY;
+use crate::jetstream::stream::{STREAM_IDENTITY, identity};
 use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, Time};
 use crate::wire::headers;
 use serde::{Deserialize, Serialize};
@@ -100,11 +101,6 @@ fn is_from_client(call: &Call<'_>) -> bool {
     serde_json::to_value(call.client()).is_ok_and(|client| client["kind"] == "Client")
 }
 
-/// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`.
-pub(super) fn create(call: &Call<'_>) -> Answer {
-    finish(call, CreateConsumerRequest::read(call)?)
-}
-
 /// Checks that subject token `at` matches the request's stream name, and that the consumer name has
 /// no path separator.
 fn check_names(
@@ -122,14 +118,30 @@ fn check_names(
     }
 }
 
-/// Creates or updates a consumer that exists only on this server.
-fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
+/// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`.
+pub(super) fn create(call: &Call<'_>) -> Answer {
+    let mut request =
+        call.new_consumer.take().unwrap_or_else(|| CreateConsumerRequest::read(call))?;
+    let config = &mut request.config;
+    let is_named_source = config.direct && config.sourcing && !config.name.is_empty();
+    if let (Mode::Clustered(cluster), Role::MetaLeader) = (&call.mode, call.role) {
+        let since = cluster.meta.read_proposed_table(|table| {
+            let known = table.get(&call.account.account.name, &request.stream_name);
+            known.map(|known| known.stream.created).ok_or(errors::STREAM_NOT_FOUND)
+        })??;
+        if is_named_source {
+            make_durable(config);
+        }
+        check_identity(call, config, &identity(since))?;
+        return propose_create(cluster, call, request, since);
+    }
+    // The consumer exists only on this server.
     let CreateConsumerRequest { stream_name, mut config, action, pedantic } = request;
     if config.num_replicas > 1 {
         return Err(errors::STREAM_REPLICAS_NOT_SUPPORTED);
     }
     let stream = call.account.stream(&stream_name)?;
-    if config.direct && config.sourcing && !config.name.is_empty() {
+    if is_named_source {
         // Mirrors and sources reuse the same consumer name on every retry.
         match stream.config().retention {
             RetentionPolicy::Limits => {
@@ -160,7 +172,7 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
 ///
 /// # Errors
 /// If the stream was recreated under the same name.
-pub(super) fn check_identity(
+fn check_identity(
     call: &Call<'_>,
     config: &ConsumerConfig,
     identity: &str,
@@ -176,13 +188,13 @@ pub(super) fn check_identity(
 }
 
 /// The body of a response that describes one consumer.
-pub(super) fn encode_info(consumer: &Arc<Consumer>) -> Vec<u8> {
+fn encode_info(consumer: &Arc<Consumer>) -> Vec<u8> {
     json::compact(&consumer.info_with_server())
 }
 
 /// Makes the consumer of a source durable, with acknowledgements by flow control. A stream that
 /// removes acknowledged messages needs that.
-pub(super) fn make_durable(config: &mut ConsumerConfig) {
+fn make_durable(config: &mut ConsumerConfig) {
     config.direct = false;
     config.durable_name.clone_from(&config.name);
     config.ack_policy = AckPolicy::FlowControl;
@@ -206,14 +218,18 @@ pub(super) fn info(call: &Call<'_>) -> Answer {
 /// `CONSUMER.DELETE.<stream>.<consumer>`.
 pub(super) fn delete(call: &Call<'_>) -> Answer {
     call.no_body()?;
-    call.account.stream(&call.name(2))?.delete_consumer(&call.name(3))?;
+    let (stream, name) = (call.name(2), call.name(3));
+    if let Mode::Clustered(cluster) = &call.mode {
+        return propose_delete(cluster, call, &stream, &name);
+    }
+    call.account.stream(&stream)?.delete_consumer(&name)?;
     success()
 }
 
 /// The body of a pause request.
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiConsumerPauseRequest")]
-pub(in crate::jetstream) struct PauseRequest {
+struct PauseRequest {
     pause_until: Time,
 }
 
@@ -227,7 +243,7 @@ struct Paused {
 
 impl PauseRequest {
     /// A copy of `config` with this pause deadline.
-    pub fn apply(&self, config: &ConsumerConfig) -> ConsumerConfig {
+    fn apply(&self, config: &ConsumerConfig) -> ConsumerConfig {
         let pause_until = Some(self.pause_until).filter(|until| !until.is_zero());
         let mut config = ConsumerConfig { pause_until, ..config.clone() };
         metadata::set_consumer_level(&mut config);
@@ -235,7 +251,7 @@ impl PauseRequest {
     }
 
     /// The answer.
-    pub fn answer(&self, now_ns: i64) -> Vec<u8> {
+    fn answer(&self, now_ns: i64) -> Vec<u8> {
         let remaining = match self.pause_until.is_zero() {
             true => 0,
             false => self.pause_until.unix_ns().saturating_sub(now_ns).max(0),
@@ -251,8 +267,13 @@ impl PauseRequest {
 /// `CONSUMER.PAUSE.<stream>.<consumer>`. A missing or past time resumes the consumer.
 pub(super) fn pause(call: &Call<'_>) -> Answer {
     let request: PauseRequest = call.optional_body()?;
-    let consumer = call.account.stream(&call.name(2))?.consumer(&call.name(3))?;
-    consumer.update(request.apply(&consumer.config()))?;
+    let (stream, name) = (call.name(2), call.name(3));
+    if let Mode::Clustered(cluster) = &call.mode {
+        propose_config(cluster, call, &stream, &name, |config| request.apply(config))?;
+    } else {
+        let consumer = call.account.stream(&stream)?.consumer(&name)?;
+        consumer.update(request.apply(&consumer.config()))?;
+    }
     Ok(request.answer(call.account.ctx.now_ns()))
 }
 

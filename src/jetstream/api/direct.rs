@@ -28,7 +28,7 @@ const BATCH_BYTES: u64 = 64 << 20;
 /// Bytes and messages that are sent in one turn.
 pub(super) const TURN_BYTES: usize = 256 << 10;
 const TURN_MESSAGES: usize = 256;
-/// The status of a read that found damage. A 404 would deny a message that other replicas have.
+/// The status of a read that has failed. A 404 would deny a message that may exist.
 const DAMAGED: &str = "500 Replica Damaged";
 /// The headers that describe a message; the last two only in a batch. A message that another stream
 /// has republished is stored with that stream's.
@@ -185,7 +185,7 @@ fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: ReplyTo, posts: &m
             };
             drop(state);
             return match loaded {
-                Err(error) if stream.repair_after(&error) => to.status(posts, DAMAGED),
+                Err(error) if stream.may_hide_message(&error) => to.status(posts, DAMAGED),
                 Err(_) => to.status(posts, "404 Message Not Found"),
                 Ok(()) if request.no_hdr => to.send(posts, b"", found.payload()),
                 Ok(()) => to.message(posts, stream, &found, None),
@@ -242,7 +242,7 @@ impl Work for Batch {
                 false => store.load_next(filter, next.seq, &mut found),
             };
             if let Err(error) = loaded {
-                if stream.repair_after(&error) {
+                if stream.may_hide_message(&error) {
                     return to.status(posts, DAMAGED);
                 }
                 if next.sent == 0 && most > 0 {
@@ -330,7 +330,7 @@ fn multi(
             Arc::new(Multi { stream: stream.clone(), to, rest, _held: held }).run(posts);
         }
         Err(StoreError::TooManyResults) => to.status(posts, "413 Too Many Results"),
-        Err(error) if stream.repair_after(&error) => to.status(posts, DAMAGED),
+        Err(error) if stream.may_hide_message(&error) => to.status(posts, DAMAGED),
         Err(_) => to.status(posts, "404 Message Not Found"),
     }
 }

@@ -3,8 +3,7 @@
 //! A leader that is cut off answers ordinary gets until it notices, while another one may already
 //! acknowledge newer messages. With this header, it first has a quorum confirm that it still leads.
 
-use super::cluster::ClusterApi;
-use super::{Call, MSG_GET, messages};
+use super::{Call, MSG_GET, Mode, messages};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
 use crate::wire::headers;
@@ -21,7 +20,7 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
     }
     let Some(group) = call.account.stream(&call.name(3))?.group() else {
         // The stream may have been deleted and created elsewhere while this server was down.
-        if ClusterApi::of(&call.account.ctx).is_some_and(|cluster| !cluster.follows_meta_leader()) {
+        if matches!(&call.mode, Mode::Clustered(cluster) if !cluster.follows_meta_leader()) {
             return Err(errors::CLUSTER_NOT_AVAIL);
         }
         return get_confirmed(call);

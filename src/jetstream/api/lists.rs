@@ -1,10 +1,11 @@
 //! Requests that list streams and consumers, page by page.
 
-use super::Call;
+use super::cluster::infos;
+use super::{Call, Mode};
 use crate::base::json;
 use crate::base::limits::{LIST_BYTES_MAX, MAX_DELETED_DETAILS};
 use crate::jetstream::common::response::Answer;
-use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
+use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::info::{Alternate, ClusterInfo};
 use crate::jetstream::plan::bounds;
@@ -129,20 +130,23 @@ impl Missing {
 }
 
 /// All streams of an account, by name.
-fn streams(call: &Call<'_>) -> Vec<Arc<StreamConfig>> {
+fn streams(call: &Call<'_>) -> Result<Vec<Arc<StreamConfig>>, ApiError> {
+    if let Mode::Clustered(cluster) = &call.mode {
+        return cluster.meta.read_proposed_table(|table| table.configs(&call.account.account.name));
+    }
     let running = call.account.streams().into_iter().map(|stream| stream.config());
     let offline = call.account.offline().into_iter().map(|offline| offline.config);
     let mut streams: Vec<_> = running.chain(offline).collect();
     streams.sort_by(|a, b| a.name.cmp(&b.name));
-    streams
+    Ok(streams)
 }
 
 /// A page of the streams whose subjects overlap the request's filter.
 fn page_of_streams(
     call: &Call<'_>,
-    mut streams: Vec<Arc<StreamConfig>>,
     limit: usize,
 ) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
+    let mut streams = streams(call)?;
     let request: StreamNamesRequest = call.optional_body()?;
     bounds::check_filters([&request.subject])?;
     let filter = request.subject.as_bytes();
@@ -153,40 +157,24 @@ fn page_of_streams(
     Ok(Page::of(streams, request.offset, limit))
 }
 
-/// The answer with the names of these streams.
-pub(super) fn name_streams(call: &Call<'_>, streams: Vec<Arc<StreamConfig>>) -> Answer {
-    let (page, streams) = page_of_streams(call, streams, NAMES)?;
+/// `STREAM.NAMES`.
+pub(super) fn stream_names(call: &Call<'_>) -> Answer {
+    let (page, streams) = page_of_streams(call, NAMES)?;
     let names: Vec<_> = streams.iter().map(|stream| stream.name.clone()).collect();
     let streams = (!names.is_empty()).then_some(names);
     Ok(json::compact(&StreamNames { page, streams }))
 }
 
-/// The page of these streams that a `STREAM.LIST` request asks for.
-///
-/// # Errors
-/// If the request is malformed.
-pub(super) fn streams_to_list(
-    call: &Call<'_>,
-    streams: Vec<Arc<StreamConfig>>,
-) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
-    let (mut page, mut streams) = page_of_streams(call, streams, DESCRIPTIONS)?;
-    page.shorten(&mut streams, |config| json::compact(&**config).len());
-    Ok((page, streams))
-}
-
-/// The answer with the infos of a page of streams.
-pub(super) fn list_streams<T: Serialize>(page: Page, streams: Vec<T>, missing: Missing) -> Answer {
-    Ok(json::compact(&StreamList { page, streams, missing }))
-}
-
-/// `STREAM.NAMES`.
-pub(super) fn stream_names(call: &Call<'_>) -> Answer {
-    name_streams(call, streams(call))
-}
-
 /// `STREAM.LIST`.
 pub(super) fn stream_list(call: &Call<'_>) -> Answer {
-    let (page, listed) = streams_to_list(call, streams(call))?;
+    let (mut page, mut listed) = page_of_streams(call, DESCRIPTIONS)?;
+    page.shorten(&mut listed, |config| json::compact(&**config).len());
+    if let Mode::Clustered(cluster) = &call.mode {
+        let infos = infos::of_streams(cluster, &call.account.account.name, &listed);
+        return call.answer_after(infos, |_, (streams, missing)| {
+            Ok(json::compact(&StreamList { page, streams, missing }))
+        });
+    }
     let (mut streams, mut missing) = (Vec::new(), Missing::default());
     for config in listed {
         if let Some(offline) = call.account.offline_stream(&config.name) {
@@ -195,7 +183,7 @@ pub(super) fn stream_list(call: &Call<'_>) -> Answer {
             streams.push(stream.listed_info());
         }
     }
-    list_streams(page, streams, missing)
+    Ok(json::compact(&StreamList { page, streams, missing }))
 }
 
 /// A stream info response, with the requested page of subjects.
@@ -246,66 +234,54 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
     Ok(json::compact(&StreamDetails { page, info, alternates: alternates.unwrap_or_default() }))
 }
 
-/// Why each consumer of a stream cannot run here, by name.
-type OfflineConsumers = BTreeMap<String, String>;
-
-/// The requested stream's consumers: the running ones, or else the offline ones.
-fn consumers(call: &Call<'_>) -> Result<(Vec<Arc<Consumer>>, OfflineConsumers), ApiError> {
-    let name = call.name(2);
-    match call.account.offline_stream(&name) {
-        Some(offline) => Ok((Vec::new(), offline.consumers)),
-        None => Ok((call.account.stream(&name)?.client_consumers(), BTreeMap::new())),
-    }
-}
-
-/// The answer with these names of consumers.
-pub(super) fn name_consumers(call: &Call<'_>, names: Vec<String>) -> Answer {
-    let request: ConsumersRequest = call.optional_body()?;
-    let (page, consumers) = Page::of(names, request.offset, NAMES);
-    Ok(json::compact(&ConsumerNames { page, consumers }))
-}
-
-/// The page of these consumers that a `CONSUMER.LIST` request asks for.
-///
-/// # Errors
-/// If the request is malformed.
-pub(super) fn consumers_to_list<C>(
+/// A page of the sorted names of a stream's consumers.
+fn page_of_consumers(
     call: &Call<'_>,
-    consumers: Vec<C>,
-) -> Result<(Page, Vec<C>), ApiError> {
-    let request: ConsumersRequest = call.optional_body()?;
-    Ok(Page::of(consumers, request.offset, DESCRIPTIONS))
-}
-
-/// The answer with the infos of a page of consumers.
-pub(super) fn list_consumers<T: Serialize>(
-    page: Page,
-    consumers: Vec<T>,
-    missing: Missing,
-) -> Answer {
-    Ok(json::compact(&ConsumerList { page, consumers, missing }))
+    stream: &str,
+    limit: usize,
+) -> Result<(Page, Vec<String>), ApiError> {
+    let request = call.optional_body::<ConsumersRequest>();
+    let names = if let Mode::Clustered(cluster) = &call.mode {
+        cluster.meta.read_proposed_table(|table| {
+            let known = table.get(&call.account.account.name, stream);
+            known.map(|it| it.consumers.keys().cloned().collect()).ok_or(errors::STREAM_NOT_FOUND)
+        })??
+    } else if let Err(error) = request {
+        // Only a single server reports a malformed request before a missing stream.
+        return Err(error);
+    } else if let Some(offline) = call.account.offline_stream(stream) {
+        offline.consumers.into_keys().collect()
+    } else {
+        call.account.stream(stream)?.client_consumers().iter().map(|it| it.name.clone()).collect()
+    };
+    Ok(Page::of(names, request?.offset, limit))
 }
 
 /// `CONSUMER.NAMES.<stream>`.
 pub(super) fn consumer_names(call: &Call<'_>) -> Answer {
-    call.optional_body::<ConsumersRequest>()?;
-    let (running, offline) = consumers(call)?;
-    let names = running.iter().map(|consumer| consumer.name.clone()).chain(offline.into_keys());
-    name_consumers(call, names.collect())
+    let (page, consumers) = page_of_consumers(call, &call.name(2), NAMES)?;
+    Ok(json::compact(&ConsumerNames { page, consumers }))
 }
 
 /// `CONSUMER.LIST.<stream>`.
 pub(super) fn consumer_list(call: &Call<'_>) -> Answer {
-    call.optional_body::<ConsumersRequest>()?;
-    let (running, offline) = consumers(call)?;
-    if offline.is_empty() {
-        let (mut page, mut listed) = consumers_to_list(call, running)?;
-        page.shorten(&mut listed, |consumer| json::compact(&*consumer.config()).len());
-        let infos = listed.iter().map(|consumer| consumer.info()).collect();
-        return list_consumers(page, infos, Missing::default());
+    let (account, stream) = (call.account, call.name(2));
+    let (mut page, names) = page_of_consumers(call, &stream, DESCRIPTIONS)?;
+    if let Mode::Clustered(cluster) = &call.mode {
+        let infos = infos::of_consumers(cluster, &account.account.name, &stream, &names, &mut page);
+        return call.answer_after(infos, |_, (consumers, missing)| {
+            Ok(json::compact(&ConsumerList { page, consumers, missing }))
+        });
     }
-    let (page, listed) = consumers_to_list(call, offline.into_iter().collect())?;
-    let mut missing = Missing::default();
-    listed.into_iter().for_each(|(name, reason)| missing.add(&name, reason));
-    list_consumers::<ConsumerInfo>(page, Vec::new(), missing)
+    let (mut running, mut missing) = (Vec::new(), Missing::default());
+    if let Some(offline) = account.offline_stream(&stream) {
+        let listed = names.iter().filter_map(|name| offline.consumers.get_key_value(name));
+        listed.for_each(|(name, reason)| missing.add(name, reason.clone()));
+    } else {
+        let stream = account.stream(&stream)?;
+        running.extend(names.iter().filter_map(|name| stream.consumer(name).ok()));
+    }
+    page.shorten(&mut running, |consumer| json::compact(&*consumer.config()).len());
+    let consumers = running.iter().map(|consumer| consumer.info()).collect();
+    Ok(json::compact(&ConsumerList { page, consumers, missing }))
 }

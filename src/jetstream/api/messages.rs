@@ -54,7 +54,8 @@ pub(super) fn purge(call: &Call<'_>) -> Answer {
             reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
             request: Some(replica::PurgeRequest { seq, filter, keep }),
         };
-        return call.answer_later(stream.propose(&purge.encode()));
+        stream.propose(&purge.encode());
+        return call.answer_later();
     }
     let purge = async move {
         stream.purge(Filter::of(request.filter.as_bytes()), request.seq, request.keep).await
@@ -92,7 +93,8 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
             subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
             reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
         };
-        return call.answer_later(stream.propose(&delete.encode()));
+        stream.propose(&delete.encode());
+        return call.answer_later();
     }
     // As upstream, failures after this point do not count as API errors.
     call.skips_error_count.set(true);
@@ -188,8 +190,7 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
             store.load_last(Filter::of(request.last_by_subj.as_bytes()), &mut found)
         }
     };
-    loaded.map_err(|error| match stream.repair_after(&error) {
-        // The message may exist, and the next leader can read it.
+    loaded.map_err(|error| match stream.may_hide_message(&error) {
         true => errors::CLUSTER_NOT_AVAIL,
         false => errors::NO_MESSAGE_FOUND,
     })?;

@@ -1,7 +1,7 @@
 //! Responds "not enabled" to API requests from accounts without JetStream. The system account can
 //! also purge other accounts here.
 
-use super::{not_enabled, spokes};
+use super::{account, not_enabled, spokes};
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
 use crate::broker::{
@@ -11,9 +11,9 @@ use crate::jetstream::assets::accounts::EnabledAccounts;
 use crate::jetstream::common::request::Request;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::{PREFIX, envelope};
+use crate::jetstream::consumer;
 use crate::jetstream::context::Context;
 use crate::jetstream::stream::JsAccount;
-use crate::jetstream::{consumer, errors};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// An account without JetStream on a JetStream-enabled server.
@@ -64,18 +64,16 @@ impl DisabledAccount {
 
     /// Starts deleting all of an account's JetStream data.
     fn purge(&self, name: &str) -> Vec<u8> {
-        let kind = "account_purge";
-        if name.contains(['/', '\\']) {
-            let text = "account name can not contain path separators";
-            return envelope(kind, Err(errors::stream_general_error(text)));
-        }
-        let (enabled, name) = (self.enabled.clone(), name.to_owned());
-        self.ctx.tasks.spawn_blocking(move || {
-            if let Some(enabled) = enabled.upgrade() {
-                enabled.purge(&name);
-            }
-        });
-        envelope(kind, Ok(b"{\"initiated\":true}".to_vec()))
+        let start = || {
+            let (enabled, name) = (self.enabled.clone(), name.to_owned());
+            self.ctx.tasks.spawn_blocking(move || {
+                if let Some(enabled) = enabled.upgrade() {
+                    enabled.purge(&name);
+                }
+            });
+            Ok(())
+        };
+        envelope("account_purge", account::purge(name, start))
     }
 }
 

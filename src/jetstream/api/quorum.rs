@@ -39,6 +39,6 @@ impl Call<'_> {
             };
             resume(&account, answer).await;
         });
-        self.answer_later(true)
+        self.answer_later()
     }
 }

@@ -1,6 +1,7 @@
 //! `STREAM.RESTORE.<stream>`: a stream from an archive that comes in chunks.
 
-use super::Call;
+use super::cluster::streams::propose_restore;
+use super::{Call, Mode};
 use crate::jetstream::assets::upload;
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
@@ -20,7 +21,7 @@ struct RestoreRequest {
 ///
 /// # Errors
 /// If the body is invalid, or names a different stream than the subject.
-pub(super) fn requested(call: &Call<'_>) -> Result<StreamConfig, ApiError> {
+fn requested(call: &Call<'_>) -> Result<StreamConfig, ApiError> {
     let mut request: RestoreRequest = call.required_body()?;
     let name = call.name(2);
     if request.config.name.is_empty() {
@@ -34,8 +35,11 @@ pub(super) fn requested(call: &Call<'_>) -> Result<StreamConfig, ApiError> {
 
 /// `STREAM.RESTORE.<stream>`: responds with the subject to send the chunks to.
 pub(super) fn restore(call: &Call<'_>) -> Answer {
-    let account = call.account;
-    let config = account.check_restore(requested(call)?).map_err(|error| {
+    let (account, config) = (call.account, requested(call)?);
+    if let Mode::Clustered(cluster) = &call.mode {
+        return propose_restore(cluster, call, &config);
+    }
+    let config = account.check_restore(config).map_err(|error| {
         // Clients know this as a failure of the restore, which is when upstream finds it.
         if error == errors::STREAM_SUBJECT_OVERLAP { errors::stream_restore(error) } else { error }
     })?;

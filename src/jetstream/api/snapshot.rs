@@ -12,7 +12,7 @@ use crate::broker::{Arrival, Post, Posts, Service, service};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::common::subscription::ScopedSubscription;
 use crate::jetstream::errors;
-use crate::jetstream::events::{self, Asker, SnapshotComplete, SnapshotCreate};
+use crate::jetstream::events::{self, AdvisoryClient, SnapshotComplete, SnapshotCreate};
 use crate::jetstream::stream::transfers::{Kind, Permit};
 use crate::jetstream::stream::{Frozen, JsAccount};
 use crate::model::{StreamConfig, StreamState, Time};
@@ -105,7 +105,7 @@ impl Service for Acks {
 struct Transfer {
     account: Arc<JsAccount>,
     stream: String,
-    client: Option<Asker>,
+    client: Option<AdvisoryClient>,
     to: Vec<u8>,
     chunk_len: usize,
     unanswered_max: u64,

@@ -1,7 +1,7 @@
 //! Requests that reach a single server through its system account, from leaf nodes in its domain.
 //! They expect a cluster, whose servers take all requests that way.
 
-use super::ROUTES;
+use super::Route;
 use crate::broker::batch::Publisher;
 use crate::broker::sublist::Collect;
 use crate::broker::{Endpoint, Post, Posts, Subscription};
@@ -10,7 +10,6 @@ use crate::jetstream::common::response::{PREFIX, envelope};
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::errors;
 use crate::jetstream::stream::JsAccount;
-use crate::wire::subject;
 use std::sync::Arc;
 
 /// Serves a leaf node that has no JetStream of its own. One that has cannot store anything here
@@ -23,7 +22,7 @@ pub(super) fn take(
 ) {
     let asked = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // Pulls and direct gets have no route. They go straight to the account.
-    let Some(route) = ROUTES.iter().find(|route| subject::matches(asked, route.subject)) else {
+    let Some(route) = Route::of(asked) else {
         return;
     };
     let votes = format!("$NRG.V.{META}");

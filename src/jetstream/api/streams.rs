@@ -1,13 +1,20 @@
 //! Requests about streams.
 
-use super::Call;
+use super::cluster::streams::{
+    propose_cancel_move, propose_create, propose_delete, propose_update,
+};
+use super::{Call, Mode};
 use crate::base::json;
 use crate::jetstream::assets::open;
 use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::Action;
+use crate::jetstream::metadata;
+use crate::jetstream::plan::stream_config::{self, Setting};
 use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
 use serde::Deserialize;
+use std::sync::Arc;
 
 /// The fields of a create or update request besides the configuration.
 #[derive(Default, Deserialize)]
@@ -17,7 +24,7 @@ struct RequestFlags {
 }
 
 /// Decodes the request's configuration and `pedantic` flag.
-pub(super) fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
+fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
     let request = call.decoder("StreamConfigRequest");
     let config = call.read(&Decoder { also: &["pedantic"], ..request })?;
     let flags: RequestFlags = call.read(&Decoder { strict: false, ..request })?;
@@ -30,6 +37,9 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
     if config.name != call.name(2) {
         return Err(errors::STREAM_MISMATCH);
     }
+    if let Mode::Clustered(cluster) = &call.mode {
+        return propose_create(cluster, call, &config, pedantic);
+    }
     let stream = open::create_stream(call.account, config, pedantic)?;
     // As upstream, a single server also says so of a stream that exists.
     Ok(stream.create_response(true))
@@ -38,13 +48,44 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
 /// `STREAM.UPDATE.<stream>`.
 pub(super) fn update(call: &Call<'_>) -> Answer {
     let (config, pedantic) = config(call)?;
-    let stream = call.account.update_stream(&call.name(2), config, pedantic)?;
+    let (account, name) = (call.account, call.name(2));
+    // As upstream, a fault of the configuration is reported before a missing stream.
+    let check = |old: Result<Arc<StreamConfig>, ApiError>, setting: &Setting<'_>| {
+        let mut config = stream_config::check(config.clone(), setting)?;
+        if config.name != name {
+            return Err(errors::STREAM_MISMATCH);
+        }
+        let old = old?;
+        metadata::set_stream_level(&mut config);
+        if setting.clustered {
+            stream_config::check_scaling(&config, &old, setting)?;
+        }
+        stream_config::check_update(&old, config, setting)
+    };
+    if let Mode::Clustered(cluster) = &call.mode {
+        return propose_update(cluster, call, &name, pedantic, check);
+    }
+    let stream = account.stream(&name);
+    let old = stream.clone().map(|stream| stream.config());
+    let new = account.check(pedantic, |setting| check(old, setting))?;
+    let stream = stream?;
+    stream.update(new)?;
+    account.publish_stream_advisory(&name, Action::Modify);
     Ok(json::compact(&stream.info()))
 }
 
 /// `STREAM.DELETE.<stream>`.
 pub(super) fn delete(call: &Call<'_>) -> Answer {
     call.no_body()?;
-    call.account.delete_stream(&call.name(2))?;
+    let name = call.name(2);
+    if let Mode::Clustered(cluster) = &call.mode {
+        return propose_delete(cluster, call, &name);
+    }
+    call.account.delete_stream(&name)?;
     success()
+}
+
+/// `STREAM.CANCEL_MOVE.<stream>`.
+pub(super) fn cancel_move(call: &Call<'_>) -> Answer {
+    propose_cancel_move(call.required_cluster()?, call, &call.name(2))
 }

@@ -8,6 +8,7 @@
 //! | `upload.rs`, `restore.rs` | receiving an archive; making a stream of it |
 //! | `reconcile.rs` | bringing streams and consumers in line with the table |
 //! | `identity.rs` | what tells their folders from those of a successor |
+//! | `unconfirmed.rs` | streams with one replica wait for a meta leader after a restart |
 //! | `failures.rs` | assignments that this server could not carry out |
 //! | `orphans.rs` | streams on disk that the table does not assign to this server |
 //! | `migration/`, `legacy.rs` | the group leader's part in a move or scaling |
@@ -26,8 +27,11 @@ mod reconcile;
 mod restore;
 mod restoring;
 mod takeover;
+mod unconfirmed;
 pub mod upload;
 mod usage;
+
+pub use unconfirmed::{CONFIRMATION_TIMEOUT, ELECTION_GRACE};
 
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Account;
@@ -70,6 +74,7 @@ pub struct Assets {
     /// Held while streams and consumers are brought in line with the table.
     reconciling: Mutex<()>,
     failures: Failures,
+    unconfirmed: unconfirmed::Unconfirmed,
     migrations: Migrations,
     /// The store has to be compared with the table.
     needs_sweep: AtomicBool,
@@ -90,6 +95,7 @@ impl Assets {
             history: OnceLock::new(),
             reconciling: Mutex::new(Rank::Assigned, ()),
             failures: Failures::default(),
+            unconfirmed: Default::default(),
             migrations: Migrations::default(),
             needs_sweep: AtomicBool::new(false),
         })

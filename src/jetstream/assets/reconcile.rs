@@ -112,7 +112,11 @@ impl Assets {
     }
 
     /// Reconciles a stream and all its consumers, without responding to any request.
-    fn reconcile_with_consumers(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
+    pub(super) fn reconcile_with_consumers(
+        self: &Arc<Self>,
+        account: &Arc<JsAccount>,
+        assigned: &Assigned,
+    ) {
         let name = &assigned.stream.config.name;
         let check = |result: Result<(), ApiError>| {
             if let Err(e) = result {
@@ -266,6 +270,10 @@ impl Assets {
                 let is_new = before.is_some() && !was_here;
                 if is_new {
                     self.check_capacity(assignment, None)?;
+                } else if assignment.group.peers.len() == 1
+                    && self.unconfirmed.defer(&account.account.name, name)
+                {
+                    return Ok(());
                 }
                 let assignment = &assignment.for_follower_of_restore();
                 let stream = self.open_stream(account, assignment, is_new)?;
@@ -328,8 +336,11 @@ impl Assets {
         if saved.identity.is_same(&own) || stored_creation(account, name) == Some(own.created) {
             return Ok(());
         }
-        // A younger folder suggests that somebody has put an older meta log back.
-        let is_deleted = self.is_of_this_history(&saved) && saved.identity.created < own.created;
+        // A younger folder suggests that somebody has put an older meta log back, or that the
+        // leaders' clocks differed. In that case its stream was in the table before.
+        let created = saved.identity.created;
+        let is_earlier = created < own.created || self.node.meta.lock().earlier.contains(&created);
+        let is_deleted = self.is_of_this_history(&saved) && is_earlier;
         self.discard(&account.account.name, &dir, is_deleted).map_err(errors::stream_create)
     }
 

@@ -9,7 +9,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config::Plan;
-use crate::jetstream::plan::{consumer_config as consumer, stream_config, table_size};
+use crate::jetstream::plan::{bounds, consumer_config as consumer, stream_config, table_size};
 use crate::jetstream::stream::{JsAccount, Store, Stream};
 use crate::model::{
     ConsumerAction, ConsumerConfig, ConsumerState, FileConsumerInfo, FileStreamInfo, StorageType,
@@ -66,6 +66,7 @@ struct RestoreAdmission<'a> {
     consumers: Vec<(String, Arc<ConsumerConfig>)>,
     unassigned: &'a mut Unassigned,
     overhead: Held,
+    filters: Held,
 }
 
 impl Admission for RestoreAdmission<'_> {
@@ -103,6 +104,9 @@ impl Admission for RestoreAdmission<'_> {
             plan.map_err(|e| e.to_string())?;
         metadata::restore_level(&mut config.metadata, &info.config.metadata)?;
         info.config = ConsumerConfig { num_replicas, ..config };
+        let tokens = bounds::filter_tokens(&info.config);
+        let all = self.filters.grow(tokens) + self.account.held.filters.bytes();
+        bounds::check_filter_tokens(all - tokens, all).map_err(|e| e.to_string())?;
         self.admit_assignment(&info.config, state)?;
         self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
         Ok(())
@@ -178,6 +182,7 @@ pub fn restore_stream(
         consumers: Vec::new(),
         unassigned,
         overhead: account.held.archives.hold(),
+        filters: account.held.restored_filters.hold(),
     };
     restore::restore(place, &info, &mut admission, now_ns, input).map_err(|e| {
         match account.stream(&config.name) {

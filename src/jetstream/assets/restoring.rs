@@ -9,7 +9,7 @@ use super::{Assets, upload};
 use crate::base::limits::UNAPPLIED_BYTES_MAX;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::consumer::{Consumer, StreamExt};
-use crate::jetstream::events::Asker;
+use crate::jetstream::events::AdvisoryClient;
 use crate::jetstream::group::Group;
 use crate::jetstream::plan::assignment::{
     Assigned, ConsumerAssignment, RaftGroup, StreamAssignment, consumer_replicas,
@@ -27,6 +27,8 @@ use std::time::Duration;
 const INTEREST_LEAD: Duration = Duration::from_millis(100);
 /// How long a forwarded change may take to apply before it counts as lost.
 const FORWARD_AGAIN: Duration = Duration::from_secs(2);
+/// The longest wait for one step of a restore with very many consumers.
+const STEP_MAX: Duration = Duration::from_secs(60);
 /// How long the last response waits for leaders, and the polling interval. The total is under the
 /// clients' request timeout.
 const LEADERS: (Duration, u16) = (Duration::from_millis(10), 300);
@@ -47,8 +49,12 @@ impl Assets {
         let assignment = assigned.stream.clone();
         let client = assignment.client.as_ref().map(Requester::for_advisory);
         let config = StreamConfig::clone(&assignment.config);
-        let begun =
-            upload::begin(account, config, assignment.created, client.map(Asker::Elsewhere));
+        let begun = upload::begin(
+            account,
+            config,
+            assignment.created,
+            client.map(AdvisoryClient::Elsewhere),
+        );
         let (assets, account) = (self.clone(), account.clone());
         let (answer, restore) = match begun {
             Ok(begun) => begun,
@@ -74,9 +80,13 @@ impl Assets {
             assignment.request().send(&account, "stream_restore", Ok(answer));
             let ended = restore.run().await;
             let changes = assets.end_restore(&account, Arc::new(done), ended.stream.clone());
-            changes.iter().for_each(|change| assets.node.forward(change));
+            let assigning = account.held.assigning.hold();
+            assets.forward_in_steps(&account, changes.clone()).await;
             let repeated = assets.clone().repeat_end(account.clone(), changes.clone());
-            assets.ctx.tasks.spawn_abortable(repeated);
+            assets.ctx.tasks.spawn_abortable(async move {
+                repeated.await;
+                drop(assigning);
+            });
             assets.await_end(&account, &assignment.config.name, &changes).await;
             ended.respond();
         });
@@ -103,9 +113,34 @@ impl Assets {
             // An outdated table may hide that a client has replaced the stream.
             if self.node.is_current() {
                 changes.retain(|change| self.restore_awaits(&account, change));
-                let first = table_size::first_within(&changes, UNAPPLIED_BYTES_MAX);
-                first.into_iter().for_each(|change| self.node.forward(change));
+                self.forward_first(&changes);
             }
+        }
+    }
+
+    /// Forwards as many changes as an account may have unapplied. Returns their number.
+    fn forward_first(&self, changes: &[Change]) -> usize {
+        let first = table_size::first_within(changes, UNAPPLIED_BYTES_MAX);
+        first.iter().for_each(|change| self.node.forward(change));
+        first.len()
+    }
+
+    /// Forwards each change once, and waits for a step to apply before the next one. If that takes too
+    /// long, the rest is left to [`Assets::repeat_end`].
+    async fn forward_in_steps(&self, account: &JsAccount, mut changes: Vec<Change>) {
+        let clock = self.ctx.hub.env.clock();
+        loop {
+            let sent = self.forward_first(&changes);
+            let last = changes.drain(..sent).next_back();
+            let Some(last) = last.filter(|_| !changes.is_empty()) else { return };
+            let end = clock.now().after(STEP_MAX);
+            while self.restore_awaits(account, &last) {
+                if clock.now() >= end || self.ctx.tasks.is_cancelled() {
+                    return;
+                }
+                clock.sleep(LEADERS.0).await;
+            }
+            changes.retain(|change| self.restore_awaits(account, change));
         }
     }
 
@@ -120,13 +155,12 @@ impl Assets {
             // A consumer that the table lacks was either never assigned, or deleted since. Only the
             // first kind still exists here without a group.
             Change::Consumer(new) => {
-                let waits = |own: &Arc<Consumer>| {
-                    *own.name == *new.name && own.created == new.created && own.replica().is_none()
-                };
+                let waits =
+                    |own: Arc<Consumer>| own.created == new.created && own.replica().is_none();
                 self.node.consumer(account_name, name, &new.name).is_none()
                     && account
                         .stream(name)
-                        .is_ok_and(|own| own.client_consumers().iter().any(waits))
+                        .is_ok_and(|own| own.consumer(&new.name).is_ok_and(waits))
             }
             Change::Stream(_) | Change::ConsumerGone(_) => false,
         }

@@ -14,7 +14,7 @@ use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
 use crate::jetstream::common::response::{Answer, envelope};
 use crate::jetstream::common::subscription::ScopedSubscription;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::events::{self, Asker, RestoreComplete, RestoreCreate};
+use crate::jetstream::events::{self, AdvisoryClient, RestoreComplete, RestoreCreate};
 use crate::jetstream::stream::transfers::{Kind, Permit};
 use crate::jetstream::stream::{JsAccount, Stream};
 use crate::model::{StorageType, StreamConfig, Time};
@@ -44,7 +44,7 @@ pub(in crate::jetstream) fn begin(
     account: &Arc<JsAccount>,
     config: StreamConfig,
     created: Time,
-    client: Option<Asker>,
+    client: Option<AdvisoryClient>,
 ) -> Result<(Vec<u8>, Restore), ApiError> {
     let kind = Kind::Restore(Arc::new(config.clone()));
     let (permit, thread) = account.begin_transfer(kind).map_err(errors::stream_restore)?;
@@ -143,7 +143,7 @@ impl Service for Inbox {
 pub(in crate::jetstream) struct Restore {
     config: StreamConfig,
     created: Time,
-    client: Option<Asker>,
+    client: Option<AdvisoryClient>,
     upload: Upload,
     permit: Permit,
     thread: OwnThread,

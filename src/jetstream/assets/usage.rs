@@ -64,15 +64,15 @@ fn decode(mut update: &[u8]) -> Option<Share> {
 impl Assets {
     /// Publishes this server's share of each account that has used it, forever.
     pub(super) async fn share_usage(&self) {
-        let mut told = BTreeMap::new();
+        let mut published = BTreeMap::new();
         for tick in 0_u64.. {
             self.ctx.hub.env.clock().sleep(TICK).await;
             for account in self.accounts() {
                 let share = account.share();
-                let is_news = told.insert(account.account.id, share) != Some(share);
+                let has_changed = published.insert(account.account.id, share) != Some(share);
                 // Repeat an empty share rarely: it only corrects reports from before a restart.
                 let every = if share == Share::default() { 10 * REPEAT } else { REPEAT };
-                if is_news || tick.is_multiple_of(every) {
+                if has_changed || tick.is_multiple_of(every) {
                     let to = format!("$JSC.ARU.{}.{}", account.account.name, self.node.id);
                     self.node.send(
                         to.as_bytes(),

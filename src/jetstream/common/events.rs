@@ -92,7 +92,7 @@ pub fn unique_id(rng: &mut Rng) -> String {
 /// The client that made a request.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
-pub enum Asker {
+pub enum AdvisoryClient {
     /// A client of this server.
     Here(Box<ClientInfo>),
     /// A client as its server describes it.
@@ -226,7 +226,7 @@ pub struct SnapshotCreate<'a> {
     /// The stream's state.
     pub state: &'a StreamState,
     /// The client that asked for it.
-    pub client: &'a Option<Asker>,
+    pub client: &'a Option<AdvisoryClient>,
 }
 
 impl Event for SnapshotCreate<'_> {
@@ -247,7 +247,7 @@ pub struct SnapshotComplete<'a> {
     /// The end time.
     pub end: Time,
     /// The client that asked for it.
-    pub client: &'a Option<Asker>,
+    pub client: &'a Option<AdvisoryClient>,
     /// Why the snapshot failed; empty on success.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub error: &'a str,
@@ -267,7 +267,7 @@ pub struct RestoreCreate<'a> {
     /// The stream.
     pub stream: &'a str,
     /// The client that restores it.
-    pub client: &'a Option<Asker>,
+    pub client: &'a Option<AdvisoryClient>,
 }
 
 impl Event for RestoreCreate<'_> {
@@ -290,7 +290,7 @@ pub struct RestoreComplete<'a> {
     /// Bytes received.
     pub bytes: u64,
     /// The client that restores it.
-    pub client: &'a Option<Asker>,
+    pub client: &'a Option<AdvisoryClient>,
 }
 
 impl Event for RestoreComplete<'_> {
@@ -307,7 +307,7 @@ pub struct ApiAudit<'a> {
     /// Name of the server that answered.
     pub server: &'a str,
     /// The client that asked.
-    pub client: &'a Option<Asker>,
+    pub client: &'a Option<AdvisoryClient>,
     /// The request's subject.
     pub subject: &'a str,
     /// The payload.

@@ -18,10 +18,24 @@ pub struct HeldMemory {
     pub reads: Arc<Tally>,
     /// Message ids within their duplicate windows.
     pub ids: Arc<Tally>,
+    /// The subject indexes of streams in files.
+    pub subjects: Arc<Tally>,
+    /// Pending messages of the consumers that this server leads.
+    pub pending: Arc<Tally>,
+    /// Raft logs in memory, and cached entries.
+    pub logs: Arc<Tally>,
+    /// What the messages in flight will add to streams in files.
+    pub proposed_to_files: Arc<Tally>,
+    /// The same for streams in memory.
+    pub proposed_to_memory: Arc<Tally>,
     /// Configurations of restored consumers that a cluster has yet to assign.
     pub restored: Arc<Tally>,
     /// What their states will add to the table of assignments.
     pub restored_states: Arc<Tally>,
+    /// The filters of restored consumers that are not open yet, counted in tokens.
+    pub restored_filters: Arc<Tally>,
+    /// Finished restores whose consumers are being assigned; without bytes.
+    pub assigning: Arc<Tally>,
     /// Consumers, indexes and gaps of the archives that are being restored.
     pub archives: Arc<Tally>,
     /// Messages that reached a source before its origin's answer.

@@ -70,10 +70,10 @@ impl<T> Lines<T> {
     }
 
     /// Whether the caller must start another worker.
-    pub fn hire(&mut self) -> bool {
-        let hires = self.workers < API_WORKERS_MAX.min(self.busy + self.ready.len());
-        self.workers += usize::from(hires);
-        hires
+    pub fn add_worker(&mut self) -> bool {
+        let is_needed = self.workers < API_WORKERS_MAX.min(self.busy + self.ready.len());
+        self.workers += usize::from(is_needed);
+        is_needed
     }
 
     /// The next item for a worker, which passes the topic of its last one. `None` ends the worker.
@@ -148,8 +148,8 @@ mod tests {
     }
 
     impl World {
-        fn hire(&mut self) {
-            if self.lines.hire() {
+        fn add_worker(&mut self) {
+            if self.lines.add_worker() {
                 self.workers.push(None);
             }
         }
@@ -169,7 +169,7 @@ mod tests {
             if let Some(next) = self.lines.next(finished.map(|(topic, _)| topic)) {
                 assert!(self.free().contains(&next.1), "{next:?} overtakes: {:?}", self.open);
                 self.workers.push(Some(next));
-                self.hire();
+                self.add_worker();
             }
         }
     }
@@ -192,7 +192,7 @@ mod tests {
                         let topic = Topic { line, reshapes: rng.below(4) == 0 };
                         world.open.push((topic.clone(), item));
                         world.lines.push(topic, item);
-                        world.hire();
+                        world.add_worker();
                     }
                 }
                 let workers = world.workers.len();

@@ -18,6 +18,18 @@ const UNAUDITED: [&[u8]; 2] = [b"$JS.API.CONSUMER.MSG.NEXT.", b"$JS.API.DIRECT.G
 /// Something that is kept only for what its drop does.
 pub type Guard = Arc<dyn std::fmt::Debug + Send + Sync>;
 
+/// A term of a group that this server ends by a hand-over. The hand-over waits briefly for the
+/// requests that hold this.
+#[derive(Debug)]
+pub struct CededTerm {
+    /// The group's name.
+    pub group: String,
+    /// The term.
+    pub term: u64,
+    /// When the hand-over began.
+    pub since: Mono,
+}
+
 /// A message to `$JS.API.`.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
@@ -39,6 +51,10 @@ pub struct Request {
     pub was_absent: bool,
     /// How often the request found no leader.
     pub tries: u8,
+    /// The hand-over that it has met on this server.
+    pub ceded: Option<Arc<CededTerm>>,
+    /// This server had ignored it, until another one reminded it.
+    pub is_recalled: bool,
     /// Keeps a consumer from beginning to deliver while the request waits.
     pub hold: Option<Guard>,
     /// When it entered its lane.
@@ -76,6 +92,8 @@ impl Request {
             relayed,
             was_absent: false,
             tries: 0,
+            ceded: None,
+            is_recalled: false,
             hold: None,
             queued: None,
         }
@@ -225,7 +243,7 @@ impl Queue {
             drop(waiting);
             return Pushed::Dropped(dropped.len());
         }
-        if waiting.requests.hire() { Pushed::NeedsWorker } else { Pushed::Waits }
+        if waiting.requests.add_worker() { Pushed::NeedsWorker } else { Pushed::Waits }
     }
 
     /// The next request for a worker, which passes the topic of its last one. `None` ends the worker.
@@ -233,7 +251,7 @@ impl Queue {
         let mut waiting = self.lane(lane).lock();
         let (topic, request) = waiting.requests.next(finished)?;
         waiting.bytes -= request.len();
-        Some(Taken { request, topic, needs_worker: waiting.requests.hire() })
+        Some(Taken { request, topic, needs_worker: waiting.requests.add_worker() })
     }
 
     /// The numbers of waiting requests: changing ones, and read-only ones.

@@ -6,7 +6,7 @@ use super::requester::Requester;
 use crate::base::{Mono, json};
 use crate::broker::{Post, Posts, service};
 use crate::jetstream::errors::ApiError;
-use crate::jetstream::events::{self, ApiAudit, Asker};
+use crate::jetstream::events::{self, AdvisoryClient, ApiAudit};
 use crate::wire::headers;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -38,7 +38,7 @@ pub struct RequestParts<'a> {
     pub subject: &'a [u8],
     pub reply: &'a [u8],
     pub payload: &'a [u8],
-    pub client: &'a Option<Asker>,
+    pub client: &'a Option<AdvisoryClient>,
     /// The request came through the system account.
     pub relayed: bool,
     pub headers: &'a [u8],
@@ -49,7 +49,7 @@ pub struct RequestParts<'a> {
 pub struct DeferredResponse {
     subject: String,
     reply: String,
-    client: Option<Asker>,
+    client: Option<AdvisoryClient>,
     /// Header block of the answer.
     headers: Vec<u8>,
 }
@@ -57,7 +57,7 @@ pub struct DeferredResponse {
 impl DeferredResponse {
     /// Rebuilds the request from the fields kept in an assignment or log entry.
     pub fn new(subject: &str, reply: &str, client: Option<&Requester>) -> Self {
-        let client = client.map(|client| Asker::Elsewhere(client.for_advisory()));
+        let client = client.map(|client| AdvisoryClient::Elsewhere(client.for_advisory()));
         Self { subject: subject.to_owned(), reply: reply.to_owned(), client, headers: Vec::new() }
     }
 
@@ -72,17 +72,48 @@ impl DeferredResponse {
         self.add(account, &envelope(kind, answer), posts);
     }
 
-    fn add(&self, account: &AccountContext, text: &[u8], posts: &mut Posts) {
-        let asked = RequestParts {
+    fn parts(&self) -> RequestParts<'_> {
+        RequestParts {
             subject: self.subject.as_bytes(),
             reply: self.reply.as_bytes(),
             payload: b"",
             client: &self.client,
             relayed: true,
             headers: &self.headers,
-        };
+        }
+    }
+
+    fn add(&self, account: &AccountContext, text: &[u8], posts: &mut Posts) {
+        self.add_answer(account, text, posts);
+        audit(account, &self.parts(), text, posts);
+    }
+
+    fn add_answer(&self, account: &AccountContext, text: &[u8], posts: &mut Posts) {
+        let asked = self.parts();
         time_response(account, asked.subject, account.ctx.latencies.arrivals.take(asked.reply));
-        post(account, &asked, text, posts);
+        answer(account, &asked, text, posts);
+    }
+
+    /// Like [`DeferredResponse::send`], but sends only the audit advisory, which so keeps its place
+    /// among the others. The result sends the answer.
+    pub fn audit_now(
+        self,
+        account: &AccountContext,
+        kind: &str,
+        answer: Answer,
+    ) -> impl FnOnce(&AccountContext) + use<> {
+        let (failed, text) = (answer.is_err(), envelope(kind, answer));
+        if !self.reply.is_empty() {
+            account.requests.count(failed);
+            service::publish(&account.ctx.hub, account.endpoint(), |posts| {
+                audit(account, &self.parts(), &text, posts)
+            });
+        }
+        move |account| {
+            service::publish(&account.ctx.hub, account.endpoint(), |posts| {
+                self.add_answer(account, &text, posts)
+            });
+        }
     }
 
     /// Sends the answer. Not to be called from within a delivery.

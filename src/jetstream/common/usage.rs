@@ -175,6 +175,21 @@ impl AccountContext {
         usize::try_from(max).unwrap_or(usize::MAX)
     }
 
+    /// The most memory for one kind of state that the reported usage leaves out: all storage limits
+    /// together, and at least `reserved`. `None` if any storage is unlimited.
+    pub fn overhead_max(&self, reserved: usize) -> Option<usize> {
+        let all = self.limits.load();
+        let tiers = all.tiers.values().chain(all.tiers.is_empty().then_some(&**all));
+        let mut limits = tiers.flat_map(|tier| [tier.max_memory, tier.max_store]);
+        let add = |sum: usize, max| Some(sum.saturating_add(usize::try_from(max).ok()?));
+        Some(limits.try_fold(0, add)?.max(reserved))
+    }
+
+    /// Whether `held` bytes have reached [`AccountContext::overhead_max`].
+    pub fn exceeds_overhead(&self, held: usize, reserved: usize) -> bool {
+        held >= reserved && self.overhead_max(reserved).is_some_and(|max| held >= max)
+    }
+
     /// Bytes by which the account's limits let a stream grow; `None` if its tier has no limits. A
     /// tier's limit counts each message once; an untiered limit counts every replica.
     fn account_room(&self, stream: &StreamConfig) -> Option<u64> {
@@ -186,9 +201,15 @@ impl AccountContext {
         };
         let Ok(max) = u64::try_from(max) else { return Some(u64::MAX) };
         let max = usable(max, stream);
+        // The other replicas of what is stored here count before their servers report them.
+        let copies = self.usage_here(tier).get(stream.storage) * (tier as u64 - 1);
+        let used = |tier: usize| {
+            let elsewhere = self.tiers.elsewhere[tier].get(stream.storage);
+            self.usage_here(tier).get(stream.storage) + elsewhere.max(copies)
+        };
         Some(match all.tiers.is_empty() {
-            true => max.saturating_sub(self.used(0, stream.storage)) / tier as u64,
-            false => max.saturating_sub(self.used(tier, stream.storage).div_ceil(tier as u64)),
+            true => max.saturating_sub(used(0)) / tier as u64,
+            false => max.saturating_sub(used(tier).div_ceil(tier as u64)),
         })
     }
 

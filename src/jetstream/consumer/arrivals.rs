@@ -208,21 +208,23 @@ impl Consumer {
         }
         let mark = posts.mark();
         let mut wake = state.core.is_at_max_ack_pending();
-        let now = self.now();
-        for arrival in arrivals {
-            let Some(token) = Token::parse(&arrival.subject[numbers_at..]) else { continue };
-            wake |= self.answered(&mut state, account, arrival, token, now, posts);
-        }
-        if state.core.has_letters() {
-            self.answer_terms(&mut state, posts);
-        }
-        wake |= state.core.has_freed_key();
-        self.report_done(stream, &mut state, posts);
-        if !state.confirm.is_empty() {
-            self.save_soon(&mut state);
-        }
-        self.replicate(&mut state, mark, true, posts);
-        self.after_change(&mut state);
+        self.checked(&mut state, posts, |state, posts| {
+            let now = self.now();
+            for arrival in arrivals {
+                let Some(token) = Token::parse(&arrival.subject[numbers_at..]) else { continue };
+                wake |= self.answered(state, account, arrival, token, now, posts);
+            }
+            if state.core.has_letters() {
+                self.answer_terms(state, posts);
+            }
+            wake |= state.core.has_freed_key();
+            self.report_done(stream, state, posts);
+            if !state.confirm.is_empty() {
+                self.save_soon(state);
+            }
+            self.replicate(state, mark, true, posts);
+            self.after_change(state);
+        });
         drop(state);
         if wake {
             posts.later(self.clone());
@@ -325,15 +327,17 @@ pub fn flow_control(
         if state.closed || state.is_follower || !state.core.answered(arrival.subject) {
             return;
         }
-        let mark = posts.mark();
-        if let Some(token) = token {
-            let now = consumer.now();
-            let mut out = Out::new(&consumer, &account.account, posts);
-            state.core.flow_ack(token, now, &mut out);
-        }
-        consumer.report_done(&stream, &mut state, posts);
-        consumer.replicate(&mut state, mark, false, posts);
-        consumer.after_change(&mut state);
+        consumer.checked(&mut state, posts, |state, posts| {
+            let mark = posts.mark();
+            if let Some(token) = token {
+                let now = consumer.now();
+                let mut out = Out::new(&consumer, &account.account, posts);
+                state.core.flow_ack(token, now, &mut out);
+            }
+            consumer.report_done(&stream, state, posts);
+            consumer.replicate(state, mark, false, posts);
+            consumer.after_change(state);
+        });
     }
     posts.later(consumer);
 }

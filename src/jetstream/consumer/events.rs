@@ -26,11 +26,11 @@ struct Advisory<'a> {
     stream: &'a str,
     consumer: &'a str,
     #[serde(flatten)]
-    what: What<'a>,
+    what: AdvisoryFields<'a>,
 }
 
 #[derive(Default, Serialize)]
-struct What<'a> {
+struct AdvisoryFields<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     consumer_seq: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,7 +93,7 @@ pub(super) fn payload(
 ) -> Vec<u8> {
     let stream = consumer.stream.upgrade();
     let options = consumer.ctx.options.load();
-    let mut what = What { domain: &options.domain, ..What::default() };
+    let mut what = AdvisoryFields { domain: &options.domain, ..AdvisoryFields::default() };
     let mut in_account = None;
     let mut message = |consumer_seq, stream_seq, deliveries| {
         what.consumer_seq = consumer_seq;

@@ -1,7 +1,7 @@
 //! Consumer information, for the API and monitoring.
 
 use super::Consumer;
-use super::core::{Core, Held, LetterCounts, Source};
+use super::core::{Core, DeadLetterCounts, Held, Source};
 use super::outlet::Out;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
@@ -73,7 +73,7 @@ pub struct ConsumerExtInfo {
     pub status: Status,
     /// Its dead letters; only the leader knows them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub dead_letter: Option<LetterCounts>,
+    pub dead_letter: Option<DeadLetterCounts>,
     /// Its keys; only the leader knows them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_ack_pending_per_subject: Option<KeyCounts>,

@@ -1,7 +1,7 @@
 //! Dead letters as messages: their subject and headers, and the answers of their target.
 
 use super::arrivals::confirm;
-use super::core::{LETTER_PREFIX, Letter, Reason};
+use super::core::{DeadLetter, LETTER_PREFIX, Reason};
 use super::{Consumer, State};
 use crate::base::json;
 use crate::broker::batch::Publisher;
@@ -22,7 +22,7 @@ const HEADERS_MAX: usize = 65_535 - 128;
 
 /// Receives the answers to a consumer's letters, until it is dropped.
 #[derive(Debug)]
-pub struct LetterInbox {
+pub struct DeadLetterInbox {
     consumer: Weak<Consumer>,
     /// Begins the reply subjects; ends with a dot.
     prefix: String,
@@ -45,7 +45,7 @@ struct Refusal {
     description: String,
 }
 
-impl LetterInbox {
+impl DeadLetterInbox {
     fn new(consumer: &Arc<Consumer>) -> Arc<Self> {
         let hub = &consumer.ctx.hub;
         let prefix = format!("$JSC.R.{}.", hub.rng().letters(16));
@@ -60,7 +60,7 @@ impl LetterInbox {
     pub(super) fn post(
         &self,
         consumer: &Consumer,
-        (message, letter, token): (&StoredMessage, &Letter, &str),
+        (message, letter, token): (&StoredMessage, &DeadLetter, &str),
         posts: &mut Posts,
     ) {
         let Some(stream) = consumer.stream.upgrade() else { return };
@@ -81,7 +81,7 @@ impl LetterInbox {
 fn letter_headers(
     (stream, consumer): (&str, &str),
     message: &StoredMessage,
-    letter: &Letter,
+    letter: &DeadLetter,
 ) -> Vec<u8> {
     let (seq, time_ns, mut block) = (message.seq, message.time_ns, Vec::new());
     let mut add = |key: &str, value: &[u8]| headers::append(&mut block, key.as_bytes(), value);
@@ -115,7 +115,7 @@ fn letter_headers(
     block
 }
 
-impl Service for LetterInbox {
+impl Service for DeadLetterInbox {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
         let Some(consumer) = self.consumer.upgrade() else { return };
         let Some(stream) = consumer.stream.upgrade() else { return };
@@ -145,10 +145,13 @@ impl Service for LetterInbox {
 
 impl Consumer {
     /// The inbox for its letters, if it has any.
-    pub(super) fn letter_inbox(self: &Arc<Self>, state: &mut State) -> Option<Arc<LetterInbox>> {
+    pub(super) fn letter_inbox(
+        self: &Arc<Self>,
+        state: &mut State,
+    ) -> Option<Arc<DeadLetterInbox>> {
         let has_letters = state.core.has_letters();
         has_letters
-            .then(|| state.letter_inbox.get_or_insert_with(|| LetterInbox::new(self)).clone())
+            .then(|| state.letter_inbox.get_or_insert_with(|| DeadLetterInbox::new(self)).clone())
     }
 
     /// Confirms each `+TERM` whose letter has ended, as other acknowledgements are confirmed.

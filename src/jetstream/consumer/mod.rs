@@ -6,6 +6,7 @@
 //! | `of_stream.rs` | the consumers of a stream |
 //! | `core/` | the state machine, without clock, disk and network |
 //! | `turn.rs` | which thread delivers, and for how long |
+//! | `invariants.rs` | halting after a failed assertion |
 //! | `hold.rs` | no deliveries before a client has its answer |
 //! | `reset.rs` | restarting delivery at another sequence |
 //! | `outlet.rs` | sending messages and statuses to clients |
@@ -28,6 +29,7 @@ mod events;
 mod figures;
 mod hold;
 mod info;
+mod invariants;
 mod keep;
 mod letters;
 mod of_stream;
@@ -58,7 +60,7 @@ use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
 use core::{Core, Names, Source};
-use letters::LetterInbox;
+use letters::DeadLetterInbox;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
@@ -86,6 +88,8 @@ pub struct Consumer {
     holds: AtomicUsize,
     /// The server chose the name.
     is_nameless: AtomicBool,
+    /// See [`Consumer::is_aborted`].
+    aborted: AtomicBool,
     state: Mutex<State>,
     /// The consumer's file store; `None` for a memory consumer.
     kept: Mutex<Option<Box<FileConsumerStore>>>,
@@ -120,10 +124,12 @@ struct State {
     requests: Vec<self::core::Request>,
     /// What its filters count against the account; `None` if they are few.
     filter_tokens: Option<Box<Held>>,
+    /// The same for its pending messages.
+    pending_held: Option<Box<Held>>,
     /// Watches for interest in the deliver subject.
     listeners: Option<Arc<InterestWatch>>,
     /// Receives the answers to dead letters.
-    letter_inbox: Option<Arc<LetterInbox>>,
+    letter_inbox: Option<Arc<DeadLetterInbox>>,
     /// The earliest deadline queued for this consumer.
     timer: Option<Mono>,
     /// The removal of an inactive consumer is not attempted again before this time.
@@ -226,6 +232,7 @@ impl Consumer {
             waits: false,
             requests: Vec::new(),
             filter_tokens: hold_filters(&account, &config),
+            pending_held: None,
             listeners: None,
             letter_inbox: None,
             timer: None,
@@ -250,6 +257,7 @@ impl Consumer {
             steps: Steps::new(me),
             holds: AtomicUsize::new(0),
             is_nameless: AtomicBool::new(false),
+            aborted: AtomicBool::new(false),
             state: Mutex::new(Rank::Consumer, state),
             kept: Mutex::new(Rank::ConsumerStore, kept.map(Box::new)),
             replica: ArcSwapOption::empty(),
@@ -286,6 +294,8 @@ impl Consumer {
     /// # Errors
     /// On an I/O error.
     pub fn update(self: &Arc<Self>, config: ConsumerConfig) -> Result<(), ApiError> {
+        let replica = self.replica();
+        let _role = replica.as_ref().map(|replica| replica.hold_role());
         if let Some(kept) = &mut *self.kept.lock() {
             kept.update_config(&config).map_err(errors::consumer_store_failed)?;
         }
@@ -413,10 +423,13 @@ impl Consumer {
     /// Stops delivering and saves the state. Blocks.
     pub fn stop(&self) {
         self.close();
+        // After a failure, its files are more trustworthy than its memory.
+        let mut has_failed = self.is_aborted();
         if let Some(replica) = self.replica() {
+            has_failed |= replica.lifecycle().has_failed();
             replica.leave(false);
         }
-        if let Err(e) = self.save_now() {
+        if !has_failed && let Err(e) = self.save_now() {
             self.warn_unsaved(&e);
         }
         self.replica.store(None);
@@ -453,6 +466,7 @@ impl Consumer {
         let mut state = self.state.lock();
         state.closed = true;
         (state.listeners, state.letter_inbox, state.filter_tokens) = (None, None, None);
+        state.pending_held = None;
     }
 
     /// The monotonic clock, in nanoseconds.

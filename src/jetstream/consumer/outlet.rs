@@ -1,7 +1,7 @@
 //! Posts a consumer's output to the subscribers in its account.
 
-use super::core::{Event, Interest, Letter, Outlet};
-use super::letters::LetterInbox;
+use super::core::{DeadLetter, Event, Interest, Outlet};
+use super::letters::DeadLetterInbox;
 use super::{Consumer, State, events};
 use crate::base::Rng;
 use crate::broker::account::Account;
@@ -38,7 +38,7 @@ pub struct Out<'a> {
     behind: Option<Arc<Endpoint>>,
     rng: Option<Rng>,
     /// Set for turns, which alone send dead letters.
-    pub(super) letter_inbox: Option<Arc<LetterInbox>>,
+    pub(super) letter_inbox: Option<Arc<DeadLetterInbox>>,
 }
 
 /// Finds out whether a subject has subscribers, and whether one of them lags.
@@ -149,7 +149,7 @@ impl Outlet for Out<'_> {
         });
     }
 
-    fn letter(&mut self, message: &StoredMessage, letter: &Letter, token: &str) {
+    fn letter(&mut self, message: &StoredMessage, letter: &DeadLetter, token: &str) {
         if let Some(inbox) = &self.letter_inbox {
             self.messages += 1;
             inbox.post(self.consumer, (message, letter, token), self.posts);

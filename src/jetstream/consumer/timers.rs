@@ -167,6 +167,9 @@ impl Consumer {
 
     /// Schedules the saving of changed state, and sets the next deadline.
     pub(super) fn after_change(self: &Arc<Self>, state: &mut State) {
+        if let Some(held) = &mut state.pending_held {
+            held.set(state.core.pending_memory());
+        }
         let now = self.ctx.hub.env.clock().now();
         if state.core.take_changed() && !state.volatile && state.save_at.is_none() {
             state.save_at = Some(now.after(SAVE_AFTER));

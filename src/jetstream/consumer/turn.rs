@@ -7,6 +7,7 @@
 use super::core::{Source, StopReason};
 use super::outlet::Out;
 use super::{Consumer, State};
+use crate::base::limits::RESERVED_PENDING_BYTES;
 use crate::broker::{Endpoint, Posts, Work};
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::PriorityPolicy;
@@ -73,7 +74,7 @@ impl Work for Consumer {
             return;
         }
         if !state.closed && !state.is_follower && !self.is_held() {
-            self.turn(&mut state, posts);
+            self.checked(&mut state, posts, |state, posts| self.turn(state, posts));
         }
     }
 }
@@ -91,6 +92,8 @@ impl Consumer {
         let mut out = Out::new(self, &account.account, posts);
         out.letter_inbox = self.letter_inbox(state);
         let has_letters = out.letter_inbox.is_some();
+        let pending = account.held.pending.bytes();
+        state.core.set_crowded(account.exceeds_overhead(pending, RESERVED_PENDING_BYTES));
         state.core.tick(now, &mut out);
         let rest = {
             let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
@@ -102,7 +105,7 @@ impl Consumer {
             };
             let mut requests = std::mem::take(&mut state.requests).into_iter();
             for request in requests.by_ref() {
-                match stream.is_damaged() {
+                match stream.is_unreliable() {
                     true => state.core.pull(request, 0, now, &mut out),
                     false => state.core.pull_from(request, &mut source, now, &mut out),
                 }
@@ -113,13 +116,13 @@ impl Consumer {
             state.requests.extend(requests);
             if has_letters {
                 // Nothing closes a route or gateway for its backlog, and no publisher waits for this.
-                match stream.is_damaged() || self.account.backlogged_link().is_some() {
+                match stream.is_unreliable() || self.account.backlogged_link().is_some() {
                     true => state.core.postpone_letters(now),
                     false => state.core.send_letters(&mut source, now, &mut out),
                 }
             }
-            let rest = match stream.is_damaged() {
-                // Delivering now would skip the lost messages. The repair wakes the consumer.
+            let rest = match stream.is_unreliable() {
+                // Delivering now could skip messages. The replica wakes the consumer.
                 true => StopReason::CaughtUp,
                 // The first new message has come since the check above.
                 false
@@ -141,6 +144,9 @@ impl Consumer {
             }
             rest
         };
+        if state.core.pending_memory() > 0 {
+            state.pending_held.get_or_insert_with(|| Box::new(account.held.pending.hold()));
+        }
         let (posted, behind) = out.finish();
         if rest == StopReason::Behind && !state.waits {
             state.waits = true;

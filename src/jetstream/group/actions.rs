@@ -69,6 +69,7 @@ impl Group {
         let now_ns = self.ctx.now_ns();
         let subjects = &self.subjects;
         let Some(log) = &mut state.log else { return Ok(()) };
+        state.recent.apply(&action);
         match action {
             Action::SaveVote { term, vote } => log.save_vote(term, vote)?,
             Action::SavePeers(peers) => log.save_peers(&peers)?,
@@ -79,19 +80,15 @@ impl Group {
                 if state.leader_since.is_some() {
                     state.uncommitted.begin(entry.index(), now);
                 }
-                state.recent.push(entry);
+                state.count_memory();
             }
             Action::Truncate { last } => {
                 log.truncate(last, now_ns)?;
-                state.recent.truncate(last);
                 state.unsaved = state.unsaved.filter(|(_, index)| *index <= last);
             }
             Action::SaveSnapshot { snapshot, keeps_rest } => {
                 log.save_snapshot(&snapshot, keeps_rest, now_ns)?;
-                match keeps_rest {
-                    true => state.recent.forget(snapshot.index),
-                    false => (state.recent, state.unsaved) = Default::default(),
-                }
+                state.unsaved = state.unsaved.filter(|_| keeps_rest);
             }
             Action::Restore(snapshot) => state.events.add(Event::Restore(snapshot)),
             Action::Commit { first, last } => {
@@ -138,7 +135,13 @@ impl Group {
                 state.leader_since = leading.then_some(now_ns);
                 state.events.add(Event::Leader { leader, leading, term });
             }
-            Action::LeaderAt(last) => state.events.add(Event::LeaderAt(last)),
+            Action::LeaderAt(last) => {
+                let core = &state.core;
+                let has_elected = core.has_elected_leader();
+                let term = Some(core.term()).filter(|term| has_elected && *term > self.first_term);
+                self.elected_term.get_or_init(|| term);
+                state.events.add(Event::LeaderAt(last));
+            }
             Action::QuorumLost => state.events.add(Event::QuorumLost),
             Action::Diverged => self.ctx.hub.log.warn(format_args!(
                 "RAFT [{}] The leader lacks entries that are committed on this server, which keeps \

@@ -46,6 +46,11 @@ impl Group {
         (commit + 1..=last).rev().find(changes).unwrap_or(commit)
     }
 
+    /// See [`crate::raft::core::Core::set_assigned`].
+    pub fn set_assigned(&self, peers: Vec<PeerId>) {
+        self.state.lock().core.set_assigned(peers);
+    }
+
     /// Makes the owner's state durable. Blocks.
     ///
     /// # Errors

@@ -36,7 +36,7 @@ pub enum Input {
         /// The subject, if it names a read round.
         round: Option<Bytes>,
     },
-    Proposal(Bytes),
+    Proposal(Bytes, Bytes),
     Removal(PeerId),
     /// The timer fired at this time.
     Due(Mono),
@@ -143,7 +143,7 @@ impl Input {
                 round: (sid == ROUNDS).then(|| Bytes::copy_from_slice(arrival.to)),
             },
             VOTES => Self::Vote(VoteResponse::decode(payload)?),
-            PROPOSALS => Self::Proposal(Bytes::copy_from_slice(payload)),
+            PROPOSALS => Self::Proposal(Bytes::copy_from_slice(payload), reply),
             REMOVALS => Self::Removal(PeerId::decode(payload)?),
             _ => return None,
         })
@@ -154,7 +154,7 @@ impl Input {
         size_of::<Self>()
             + match self {
                 Self::Live(entry, _) | Self::CatchUp(entry, ..) => entry.bytes().len(),
-                Self::Proposal(data) => data.len(),
+                Self::Proposal(data, _) => data.len(),
                 _ => 0,
             }
     }
@@ -181,7 +181,7 @@ impl State {
             }
             Input::Answer { answer, .. } => answer.term > core.term(),
             Input::Due(now) => !core.is_leader() && *now >= core.deadline(),
-            Input::Proposal(_) | Input::Removal(_) => false,
+            Input::Proposal(..) | Input::Removal(_) => false,
         }
     }
 }
@@ -191,20 +191,20 @@ impl Group {
     /// blocking one.
     pub(super) fn dispatch(
         self: &Arc<Self>,
-        mails: impl Iterator<Item = Input>,
+        inputs: impl Iterator<Item = Input>,
         posts: &mut Posts,
     ) {
-        let mut mails = mails.peekable();
+        let mut inputs = inputs.peekable();
         if !self.mailbox.is_busy() && !self.ctx.hub.env.buggify("late mail") {
             // All messages of one read are handled before anything is written or answered.
             self.drive(posts, |state, now| {
-                while let Some(input) = mails.next_if(|input| !state.may_sync(input)) {
+                while let Some(input) = inputs.next_if(|input| !state.may_sync(input)) {
                     self.receive(state, now, input);
                 }
             });
         }
-        if mails.peek().is_some() {
-            self.defer(mails);
+        if inputs.peek().is_some() {
+            self.defer(inputs);
         }
     }
 
@@ -230,7 +230,11 @@ impl Group {
             }
             Input::Vote(vote) => core.vote_response(now, vote),
             // Followers receive forwarded proposals too, and ignore them.
-            Input::Proposal(data) => drop(core.forwarded(now, &data)),
+            Input::Proposal(data, reply) => {
+                if core.forwarded(now, &data) && !reply.is_empty() {
+                    self.post(&mut state.outbox, &reply, b"", b"");
+                }
+            }
             // On failure, the requester retries.
             Input::Removal(peer) => _ = core.remove_peer(now, peer),
             Input::Due(due) => {

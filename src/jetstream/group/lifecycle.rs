@@ -1,14 +1,15 @@
 //! The lifecycle of a stream's or consumer's replica on this server.
 //!
 //! One lock guards the state and the change of the group, and [`ReplicaState::next`] lists all legal
-//! transitions. Any other one is a bug: it fails the replica, which then serves nobody.
+//! transitions. Any other one is a bug: it fails the replica, which then stores and acknowledges
+//! nothing. So does a failed assertion in its group (`invariants`) or in one of its turns.
 
-use super::Group;
+use super::{Group, HandOver};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Hub;
 use arc_swap::ArcSwapOption;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub enum Transition {
     DismissDamage,
     /// It has dropped all messages, and fetches the leader's.
     BeginRepair,
+    /// An assertion has failed in one of its turns.
+    Fail,
     /// It is stopped or deleted.
     Stop,
 }
@@ -74,6 +77,7 @@ impl ReplicaState {
             (_, Stop) => Stopped,
             // Work that had begun before may still report.
             (Stopped | Failed, _) => self,
+            (_, Fail) => Failed,
             (_, RunAlone) => Alone,
             // There is no other copy to repair it from.
             (Alone, FindDamage) => Alone,
@@ -97,6 +101,13 @@ impl ReplicaState {
     }
 }
 
+/// A replica that can be cut off from its clients. One without a group has nothing else to stop it.
+pub trait Halt: Send + Sync {
+    /// Stops storing, delivering and acknowledging. It takes the lock of the stream or consumer, so
+    /// no transition that may fail is made under that.
+    fn halt(self: Arc<Self>);
+}
+
 /// A replica's state and group.
 #[derive(Debug)]
 pub struct ReplicaLifecycle {
@@ -109,6 +120,9 @@ pub struct ReplicaLifecycle {
     /// Whether it is [`ReplicaState::Damaged`], or was when it stopped or failed. Its last snapshot
     /// would otherwise list the lost messages as deleted.
     damaged: AtomicBool,
+    /// Whether it has been [`ReplicaState::Failed`].
+    failed: AtomicBool,
+    replica: OnceLock<Weak<dyn Halt>>,
     /// `None` for a replica that runs alone.
     group: ArcSwapOption<Group>,
 }
@@ -122,8 +136,15 @@ impl ReplicaLifecycle {
             state: Mutex::new(Rank::Leaf, ReplicaState::Opening),
             leads: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
+            replica: OnceLock::new(),
             group: ArcSwapOption::empty(),
         }
+    }
+
+    /// Names the replica to halt on a failure.
+    pub fn attach(&self, replica: &Arc<impl Halt + 'static>) {
+        self.replica.get_or_init(|| Arc::downgrade(replica) as _);
     }
 
     /// The current state.
@@ -136,6 +157,11 @@ impl ReplicaLifecycle {
         self.leads.load(Ordering::Acquire)
     }
 
+    /// Whether it still leads the group and term that `hand_over` ends.
+    pub fn leads_until(&self, hand_over: &HandOver) -> bool {
+        self.has(&hand_over.group) && self.state() == ReplicaState::Leading(hand_over.term)
+    }
+
     /// Whether its files lack messages that the group has.
     pub fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Acquire)
@@ -143,7 +169,7 @@ impl ReplicaLifecycle {
 
     /// Whether an invariant of the replica or of its group has failed.
     pub fn has_failed(&self) -> bool {
-        self.state() == ReplicaState::Failed || self.group().is_some_and(|group| group.is_aborted())
+        self.failed.load(Ordering::Acquire) || self.group().is_some_and(|group| group.is_aborted())
     }
 
     /// The Raft group, if there are other replicas.
@@ -156,9 +182,10 @@ impl ReplicaLifecycle {
         self.group.load().is_some()
     }
 
-    /// Whether `group` is the current group.
+    /// Whether `group` is the current group. A failed replica has none, which ends its catch-up.
     pub fn has(&self, group: &Arc<Group>) -> bool {
-        self.group.load().as_ref().is_some_and(|own| Arc::ptr_eq(own, group))
+        !self.failed.load(Ordering::Acquire)
+            && self.group.load().as_ref().is_some_and(|own| Arc::ptr_eq(own, group))
     }
 
     /// Makes a transition. Returns the states before and after it.
@@ -216,17 +243,28 @@ impl ReplicaLifecycle {
         let after = *state;
         drop(state);
         if after == ReplicaState::Failed && before != after {
-            let problem = format!("{} cannot {transition:?} when {before:?}", self.label);
+            let problem = match transition {
+                Transition::Fail => format!("{} has panicked", self.label),
+                _ => format!("{} cannot {transition:?} when {before:?}", self.label),
+            };
             match self.group() {
+                Some(group) if group.is_aborted() => {}
                 Some(group) => group.abort(&problem),
                 None => self.hub.log.error(format_args!("Invariant violated: {problem}")),
+            }
+            if let Some(replica) = self.replica.get().and_then(Weak::upgrade) {
+                replica.halt();
             }
         }
         (before, after)
     }
 
     fn enter(&self, state: &mut ReplicaState, transition: Transition) {
-        *state = state.next(transition).unwrap_or(ReplicaState::Failed);
+        // An aborted group's last event is the loss of its leader.
+        let is_aborted = transition == Transition::Follow
+            && self.group.load().as_ref().is_some_and(|group| group.is_aborted());
+        *state = state.next(transition).filter(|_| !is_aborted).unwrap_or(ReplicaState::Failed);
+        self.failed.fetch_or(*state == ReplicaState::Failed, Ordering::AcqRel);
         self.leads.store(state.leads(), Ordering::Release);
         if !matches!(*state, ReplicaState::Stopped | ReplicaState::Failed) {
             self.damaged.store(*state == ReplicaState::Damaged, Ordering::Release);

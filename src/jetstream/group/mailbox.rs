@@ -40,9 +40,9 @@ impl Mailbox {
 
 impl Group {
     /// Has a blocking thread handle this input, after all that waits already.
-    pub(super) fn defer(self: &Arc<Self>, mails: impl IntoIterator<Item = Input>) {
+    pub(super) fn defer(self: &Arc<Self>, inputs: impl IntoIterator<Item = Input>) {
         let mut queue = self.mailbox.0.lock();
-        for input in mails {
+        for input in inputs {
             // Nothing would repeat a lost timer.
             if queue.bytes < BYTES_MAX || matches!(input, Input::Due(_)) {
                 queue.bytes += input.size();
@@ -59,13 +59,13 @@ impl Group {
     fn empty_mailbox_soon(self: &Arc<Self>) {
         let group = self.clone();
         self.ctx.elections.spawn(move || {
-            let mails = {
+            let inputs = {
                 let mut queue = group.mailbox.0.lock();
                 queue.bytes = 0;
                 std::mem::take(&mut queue.waiting)
             };
             group.drive_outside_delivery(|state, now| {
-                mails.into_iter().for_each(|input| group.receive(state, now, input));
+                inputs.into_iter().for_each(|input| group.receive(state, now, input));
             });
             let mut queue = group.mailbox.0.lock();
             queue.is_busy = !queue.waiting.is_empty();

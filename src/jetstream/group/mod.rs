@@ -15,12 +15,14 @@
 //! | `input.rs` | the group's subjects and incoming messages |
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
+//! | `hand_over.rs` | a planned change of the leader |
 //! | `owner.rs` | delivering events to the owner, in order |
 //! | `lifecycle.rs` | the states of a stream's or consumer's replica |
 //! | `invariants.rs` | stopping the member after a failed assertion |
 //! | `reads.rs` | reads that a quorum confirms |
 //! | `snapshots.rs` | snapshots and log compaction |
 //! | `durability.rs` | syncing the log |
+//! | `memory.rs` | counts the log's memory against its account |
 //! | `recent.rs` | a cache of entries that the owner has not seen yet |
 //! | `running.rs` | all groups of this server |
 //! | `status.rs` | status for monitoring and the API |
@@ -34,11 +36,13 @@ mod actions;
 mod control;
 mod durability;
 pub mod extensions;
+mod hand_over;
 pub mod info;
 mod input;
 mod invariants;
 mod lifecycle;
 mod mailbox;
+mod memory;
 mod meta_view;
 pub mod node;
 mod open;
@@ -51,9 +55,13 @@ mod setup;
 mod snapshots;
 mod status;
 
-pub use lifecycle::{ReplicaLifecycle, ReplicaState, Transition};
+pub use hand_over::{Drain, HandOver};
+pub(in crate::jetstream) use invariants::checked;
+pub use lifecycle::{Halt, ReplicaLifecycle, ReplicaState, Transition};
+pub use memory::LogMemory;
 pub use node::Node;
 pub use owner::{ApplyResult, Event, Owner};
+pub use recent::EntryCache;
 pub use running::Groups;
 pub use setup::GroupSetup;
 pub use status::Status;
@@ -63,6 +71,7 @@ use crate::base::histogram::Underway;
 use crate::base::host::boot_id;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
+use crate::jetstream::common::request::CededTerm;
 use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Lane, Timed};
 use crate::model::StorageType;
@@ -76,9 +85,8 @@ use input::{Input, Subjects};
 use mailbox::Mailbox;
 use owner::{EventDispatcher, EventQueue};
 use reads::Reads;
-use recent::EntryCache;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// The folder of all Raft logs, inside the system account's folder.
@@ -96,6 +104,12 @@ pub struct Group {
     pub account: String,
     /// When this process started it.
     pub created: Mono,
+    /// Whether the whole group began then.
+    pub is_new: bool,
+    /// The member's term at that time.
+    first_term: u64,
+    /// See [`Group::elected_term`].
+    elected_term: OnceLock<Option<u64>>,
     ctx: Arc<Context>,
     node: Weak<Node>,
     /// The account that carries the Raft traffic.
@@ -107,6 +121,10 @@ pub struct Group {
     mailbox: Mailbox,
     state: Mutex<State>,
     last_health: Mutex<Option<status::Health>>,
+    /// See [`Group::is_progressing`]; `None` if an earlier process was assigned this member.
+    progressed: Option<AtomicU64>,
+    /// The last term that this member has handed over.
+    ceded: Mutex<Option<Arc<CededTerm>>>,
     /// An invariant has failed.
     aborted: AtomicBool,
     syncs: OnceLock<CommitHandle>,
@@ -119,6 +137,7 @@ struct State {
     log: Option<Log>,
     always_synced: bool,
     recent: EntryCache,
+    memory: Option<LogMemory>,
     /// The last entry that was added to the log and not reported to the core.
     unsaved: Option<(u64, u64)>,
     /// Term and index of the last entry that was in the log when its last sync began.
@@ -135,6 +154,7 @@ struct State {
     sending: bool,
     events: EventQueue,
     reads: Reads,
+    hand_over: Option<Box<hand_over::Requested>>,
     /// The earliest deadline queued for this group.
     timer: Option<Mono>,
     /// The inbox of the current catch-up.
@@ -189,7 +209,10 @@ impl Group {
             managed: setup.managed,
             observer: setup.observer,
         };
+        let progressed = start.new.then(|| AtomicU64::new(now.0));
+        let is_new = start.new && !start.joins;
         let mut core = Core::new(now, start);
+        core.set_assigned(setup.assigned);
         if core.is_doubtful() {
             opened.log.doubt(core.forgot_term());
         }
@@ -205,6 +228,9 @@ impl Group {
             name: setup.name,
             account,
             created: now,
+            is_new,
+            first_term: core.term(),
+            elected_term: OnceLock::new(),
             ctx: ctx.clone(),
             node: Arc::downgrade(node),
             traffic,
@@ -219,6 +245,7 @@ impl Group {
                     log: Some(opened.log),
                     always_synced,
                     recent: EntryCache::default(),
+                    memory: None,
                     unsaved: None,
                     syncing: (0, 0),
                     syncs_requested: 0,
@@ -228,6 +255,7 @@ impl Group {
                     sending: false,
                     events: EventQueue::beginning_with(opened.snapshot),
                     reads: Reads::default(),
+                    hand_over: None,
                     timer: None,
                     inbox: None,
                     leader_since: None,
@@ -237,6 +265,8 @@ impl Group {
                 },
             ),
             last_health: Mutex::new(Rank::Leaf, None),
+            ceded: Mutex::new(Rank::Leaf, None),
+            progressed,
             aborted: AtomicBool::new(false),
             syncs: OnceLock::new(),
         });
@@ -272,9 +302,8 @@ impl Group {
         let now = self.ctx.hub.env.clock().now();
         let mut state = self.state.lock();
         state.log.as_ref()?;
-        let driven = invariants::checked(|| {
-            (work(&mut state, now), self.execute_actions(&mut state, now, posts))
-        });
+        let driven =
+            checked(|| (work(&mut state, now), self.execute_actions(&mut state, now, posts)));
         let (result, executed) =
             driven.map_err(|problem| self.abort_locked(&mut state, &problem)).ok()?;
         if let Err(error) = executed {
@@ -314,7 +343,7 @@ impl Group {
     fn shut_down(&self, state: &mut State) {
         let now = self.ctx.hub.env.clock().now();
         // Name no successor, since nothing can be appended. A broken core may fail here again.
-        let _ = invariants::checked(|| state.core.step_down(now, None, |_| false));
+        let _ = checked(|| state.core.step_down(now, None, |_| false));
         self.close(state);
         self.report_failure(state.core.term());
     }
@@ -329,6 +358,7 @@ impl Group {
             self.unsubscribe(&sub);
         }
         state.recent = EntryCache::default();
+        state.memory = None;
         state.log.take()
     }
 

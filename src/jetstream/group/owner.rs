@@ -2,11 +2,11 @@
 
 use super::actions::Sender;
 use super::invariants::checked;
-use super::{Group, State};
+use super::{Drain, Group, HandOver, State};
 use crate::base::limits::LONG_STEP_TIME;
 use crate::base::tasks;
 use crate::broker::{Posts, Work, service};
-use crate::raft::core::Snapshot;
+use crate::raft::core::{Core, Snapshot};
 use crate::raft::log::LogError;
 use crate::raft::wire::{AppendEntry, EntryKind, PeerId, PeerState};
 use std::collections::VecDeque;
@@ -97,6 +97,16 @@ pub trait Owner: Send + Sync + fmt::Debug {
 
     /// Entries and bytes of the log above which a snapshot is worth its cost.
     fn log_max(&self) -> (u64, u64);
+
+    /// What the log's memory counts against, by the account's present limits.
+    fn log_memory(&self) -> Option<super::LogMemory> {
+        None
+    }
+
+    /// Stops taking requests and answers those that it has, before a planned transfer. May block.
+    fn drain<'a>(&'a self, _: &'a HandOver) -> Drain<'a> {
+        Box::pin(async {})
+    }
 
     /// Whether the next event waits until a snapshot is written. Only for an owner that finishes
     /// every event on a blocking thread.
@@ -319,8 +329,9 @@ impl Group {
             ApplyResult::Done => None,
             ApplyResult::UpTo(applied) => Some(applied),
         };
-        let next = self.drive(posts, |state, _| {
+        let next = self.drive(posts, |state, now| {
             if let Some(end) = state.events.end.take() {
+                self.note_progress(now);
                 state.core.processed(end, applied.unwrap_or(end));
                 state.recent.forget(end);
             }
@@ -328,7 +339,9 @@ impl Group {
             state.events.consecutive += 1;
             state.events.consecutive
         });
-        self.compact_if_large();
+        if let Err(problem) = checked(|| self.compact_if_large()) {
+            return self.abort(&problem);
+        }
         match next {
             None => {}
             Some(row)
@@ -388,8 +401,17 @@ impl Group {
 
     /// The unapplied entries, committed or not, for an owner that continues unreplicated.
     pub fn unapplied(&self) -> Vec<AppendEntry> {
+        self.entries_after(Core::applied)
+    }
+
+    /// All entries of the log. Blocks.
+    pub fn entries(&self) -> Vec<AppendEntry> {
+        self.entries_after(|core| core.snapshot().index)
+    }
+
+    fn entries_after(&self, index: fn(&Core) -> u64) -> Vec<AppendEntry> {
         let mut state = self.state.lock();
-        let indexes = state.core.applied() + 1..=state.core.last().index;
+        let indexes = index(&state.core) + 1..=state.core.last().index;
         indexes.map_while(|index| state.entry(index).ok()).collect()
     }
 }

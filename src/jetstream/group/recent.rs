@@ -1,5 +1,6 @@
 //! Caches the entries that the owner has not seen yet, to avoid reading them back from the log.
 
+use crate::raft::core::Action;
 use crate::raft::wire::AppendEntry;
 use std::collections::VecDeque;
 
@@ -14,11 +15,32 @@ pub struct EntryCache {
 }
 
 impl EntryCache {
+    /// Makes the change that an action makes to the log.
+    pub fn apply(&mut self, action: &Action) {
+        match action {
+            Action::Append(entry) => self.push(entry.clone()),
+            Action::Truncate { last } => self.truncate(*last),
+            Action::SaveSnapshot { snapshot, keeps_rest: true } => self.forget(snapshot.index),
+            Action::SaveSnapshot { keeps_rest: false, .. } => *self = Self::default(),
+            _ => {}
+        }
+    }
+
     /// Adds the next entry.
-    pub fn push(&mut self, entry: AppendEntry) {
+    fn push(&mut self, entry: AppendEntry) {
         self.bytes += entry.bytes().len();
         self.entries.push_back(entry);
-        while self.bytes > BYTES_MAX && self.entries.len() > 1 {
+        self.shrink_to(BYTES_MAX);
+    }
+
+    /// The size of the entries.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Drops the oldest entries beyond `bytes`, but not the last one.
+    pub(super) fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes > bytes && self.entries.len() > 1 {
             self.drop_first();
         }
     }
@@ -46,7 +68,7 @@ impl EntryCache {
     }
 
     /// Removes entries after an index, which are not in the log any more.
-    pub fn truncate(&mut self, last: u64) {
+    fn truncate(&mut self, last: u64) {
         while let Some(entry) = self.entries.pop_back_if(|entry| entry.index() > last) {
             self.bytes -= entry.bytes().len();
         }

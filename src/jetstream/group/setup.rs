@@ -15,6 +15,8 @@ pub struct GroupSetup {
     pub storage: StorageType,
     /// The initial members and expected size; used only if this server has no log yet.
     pub peers: PeerState,
+    /// See [`RaftGroup::staying`].
+    pub assigned: Vec<PeerId>,
     /// Labels for the log's metadata.
     pub labels: BTreeMap<String, String>,
     /// The group existed before this process, so a missing log was lost.
@@ -53,6 +55,7 @@ impl GroupSetup {
             .is_some_and(|desired| same(&desired.members, &assigned.peers));
         Self {
             name: assigned.name.clone(),
+            assigned: assigned.staying(),
             storage,
             peers: PeerState { size, peers: assigned.ids(), extension: Extension::Undetermined },
             labels: labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),

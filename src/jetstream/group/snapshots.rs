@@ -1,6 +1,7 @@
 //! Log compaction: replaces applied entries with a snapshot of the owner's state.
 
 use super::{Group, Owner};
+use crate::base::limits::SHORT_LOG_BYTES;
 use crate::raft::core::{Checkpoint, Snapshot};
 use crate::raft::log::{Log, LogError, SnapshotWriter};
 use crate::store::stream::StoreError;
@@ -17,12 +18,16 @@ impl Group {
     pub(super) fn compact_if_large(self: &Arc<Self>) {
         let Some(owner) = self.owner.upgrade() else { return };
         let (entries, bytes) = owner.log_max();
+        let memory = owner.log_memory();
         let is_large = {
             let mut state = self.state.lock();
+            state.memory = memory;
+            let is_short = state.count_memory();
             let held = state.core.applied().saturating_sub(state.core.snapshot().index);
             let last = state.snapshot_at;
             let is_busy = || last.is_some_and(|at| self.ctx.now_ns().abs_diff(at) < BUSY_NS);
             let is_full = |log: &mut Log| match log.bytes() {
+                size if is_short && !log.is_in_files() => size >= SHORT_LOG_BYTES as u64,
                 size if size < bytes => false,
                 size => size / BUSY_GROWTH >= bytes || !log.is_in_files() || !is_busy(),
             };
@@ -88,7 +93,10 @@ impl Group {
         // The group goes on while the folder is synced, and while the removed files are closed.
         drop(state);
         writer.sync()?;
-        let removed = self.state.lock().log.as_mut().map(|log| log.trim(*end));
+        let mut state = self.state.lock();
+        let removed = state.log.as_mut().map(|log| log.trim(*end));
+        state.count_memory();
+        drop(state);
         removed.transpose().map(drop)
     }
 

@@ -5,6 +5,7 @@ use crate::base::Mono;
 use crate::model::StreamState;
 use crate::raft::core::PeerInfo;
 use crate::raft::wire::PeerId;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A group at one moment.
@@ -102,6 +103,18 @@ impl Group {
         *self.last_health.lock().insert(Health { is_open, is_healthy, busy_since: None })
     }
 
+    /// Notes that the owner has applied entries or fetched messages.
+    pub fn note_progress(&self, now: Mono) {
+        self.progressed.iter().for_each(|at| at.store(now.0, Ordering::Relaxed));
+    }
+
+    /// Whether this member has started or made progress within `limit`. Never one that was opened
+    /// after a restart, since it may have lost data.
+    pub fn is_progressing(&self, limit: Duration) -> bool {
+        let last = self.progressed.as_ref().map(|at| Mono(at.load(Ordering::Relaxed)));
+        last.is_some_and(|at| self.ctx.hub.env.clock().now() < at.after(limit))
+    }
+
     /// The group's current status.
     pub fn status(&self) -> Status {
         let now = self.ctx.hub.env.clock().now();
@@ -148,6 +161,23 @@ impl Group {
         self.state.lock().core.leader()
     }
 
+    /// The current term.
+    pub fn term(&self) -> u64 {
+        self.state.lock().core.term()
+    }
+
+    /// The current term, if this member is its leader.
+    pub fn led_term(&self) -> Option<u64> {
+        let state = self.state.lock();
+        state.core.is_leader().then(|| state.core.term())
+    }
+
+    /// The term of the first leader that this process heard, if it had voted for that leader. All
+    /// entries from that term on are younger than the process.
+    pub fn elected_term(&self) -> Option<u64> {
+        *self.elected_term.get()?
+    }
+
     /// Whether it has no leader, though there was time to elect one.
     pub fn is_leaderless(&self) -> bool {
         const TIMEOUT: Duration = Duration::from_secs(10);
@@ -159,11 +189,6 @@ impl Group {
     pub fn awaits_leader(&self) -> bool {
         let state = self.state.lock();
         state.core.leader().is_none_or(|leader| leader == state.core.id())
-    }
-
-    /// The successor that may not know yet that this server has stepped down for it.
-    pub fn handing_over_to(&self) -> Option<PeerId> {
-        self.state.lock().core.handing_over_to()
     }
 
     /// The members.

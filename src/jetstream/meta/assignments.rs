@@ -89,8 +89,8 @@ impl Cluster {
         let Ok(request) = json::from_slice::<DeleteRequest>(request) else { return };
         self.propose(|table| {
             let known = table.consumer(&request.account, &request.stream, &request.consumer);
-            let meant = known.filter(|one| one.created.unix_ns() == request.created.unix_ns());
-            Vec::from_iter(meant.map(|one| Change::ConsumerGone(Arc::new(one.without_request()))))
+            let named = known.filter(|one| one.created.unix_ns() == request.created.unix_ns());
+            Vec::from_iter(named.map(|one| Change::ConsumerGone(Arc::new(one.without_request()))))
         });
     }
 }

@@ -194,6 +194,23 @@ impl Cluster {
         }
     }
 
+    /// Whether a member takes part in the meta group, but has not reported its capacity yet.
+    pub fn lacks_statsz(&self) -> bool {
+        let Planner { peers, members, responsive, .. } = self.planner();
+        let mut active = members.into_iter().filter(|id| responsive.contains(id));
+        active.any(|id| peers.get(id).is_none_or(|peer| !peer.offline && peer.room.is_none()))
+    }
+
+    /// Whether enough members are online to elect a leader, this server not being the only one.
+    pub(super) fn reaches_majority(&self) -> bool {
+        let members = self.node.meta_group().map(|group| group.peers()).unwrap_or_default();
+        let peers = self.node.peers();
+        let is_online = |id: &&PeerId| {
+            peers.get(**id).is_some_and(|peer| !peer.offline) && !self.lacks_route(&peers, **id)
+        };
+        members.iter().filter(is_online).count() > (members.len() / 2).max(1)
+    }
+
     /// Whether the route to a server of this cluster has closed. A route's subscriptions end with
     /// it, and every server has one for its statistics.
     fn lacks_route(&self, peers: &Peers, id: PeerId) -> bool {

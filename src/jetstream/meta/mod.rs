@@ -24,7 +24,7 @@ use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Posts, Service, service};
 use crate::jetstream::assets::accounts::EnabledAccounts;
-use crate::jetstream::assets::{Accounts, Assets, TICK};
+use crate::jetstream::assets::{Accounts, Assets, CONFIRMATION_TIMEOUT, ELECTION_GRACE, TICK};
 use crate::jetstream::common::subjects::{
     CONSUMER_RECONCILE, CONSUMER_RESULT, META, STREAM_RECONCILE, STREAM_RESULT,
 };
@@ -78,6 +78,7 @@ pub struct Cluster {
     deciding: Mutex<()>,
     /// Threads for what other servers report about streams and consumers, which may be thousands.
     reports: ThreadShare,
+    failed_creations: Mutex<results::FailedCreations>,
     endpoint: Arc<Endpoint>,
 }
 
@@ -95,6 +96,7 @@ impl Cluster {
             unique_tag,
             deciding: Mutex::new(Rank::Deciding, ()),
             reports: ThreadShare::new(&ctx.tasks, REPORT_THREADS_MAX),
+            failed_creations: Mutex::new(Rank::Leaf, results::FailedCreations::new()),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
         })
     }
@@ -151,7 +153,25 @@ impl Cluster {
 
     /// Runs migrations and upkeep, forever.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.assets.clone().run(), self.run_upkeep());
+        tokio::join!(self.assets.clone().run(), self.run_upkeep(), self.time_out_confirmation());
+    }
+
+    async fn time_out_confirmation(&self) {
+        let clock = self.ctx.hub.env.clock();
+        while !self.node.is_live() {
+            clock.sleep(TICK).await;
+        }
+        let mut end = clock.now().after(CONFIRMATION_TIMEOUT);
+        let latest = end.after(ELECTION_GRACE);
+        while clock.now() < end {
+            clock.sleep(TICK).await;
+            let is_confirmed = self.node.meta.lock().is_confirmed();
+            if !is_confirmed && self.reaches_majority() {
+                end = latest.min(clock.now().after(CONFIRMATION_TIMEOUT));
+            }
+        }
+        let assets = self.assets.clone();
+        self.ctx.tasks.blocking(move || assets.open_unconfirmed()).await;
     }
 
     async fn run_upkeep(&self) {

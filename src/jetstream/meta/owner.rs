@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::broker::Posts;
 use crate::jetstream::events::{DomainLeader, ServerRemoved};
-use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
+use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
 use crate::jetstream::plan::lifecycle::Lifecycle;
 use crate::jetstream::plan::meta_state::{Previous, Proposed, Unapplied};
 use crate::jetstream::plan::table::{BadEntry, Change, Table};
@@ -15,8 +15,8 @@ impl Cluster {
     async fn handle(self: &Arc<Self>, event: Event) -> Result<(), BadEntry> {
         match event {
             Event::Restore(snapshot) => {
-                let table = Arc::new(Table::decode(&snapshot.data)?);
-                self.node.meta.lock().table = table;
+                let table = Table::decode(&snapshot.data)?;
+                self.node.meta.lock().restore(table);
                 if self.node.is_live() {
                     self.assets.reconcile_all();
                 }
@@ -33,6 +33,9 @@ impl Cluster {
                     let mut meta = self.node.meta.lock();
                     if matches!(meta.lifecycle, Lifecycle::CatchingUp { .. }) {
                         meta.lifecycle.enter(Lifecycle::CatchingUp { until: Some(last) });
+                    }
+                    if !meta.is_confirmed() {
+                        meta.leader_at = Some(last);
                     }
                     meta.applied
                 };
@@ -134,8 +137,8 @@ impl Cluster {
                     proposed.table.apply(&change);
                     is_forwarded = true;
                 }
-                if !is_live && let Change::StreamGone(gone) = &change {
-                    meta.deleted.insert((gone.account().to_owned(), gone.config.name.clone()));
+                if let Change::StreamGone(gone) = &change {
+                    meta.note_deleted(gone);
                 }
                 before
             };
@@ -154,6 +157,9 @@ impl Cluster {
     /// enough. Blocks.
     fn advance(self: &Arc<Self>, index: u64) {
         self.node.meta.lock().applied = index;
+        if self.node.meta.lock().is_confirmed() {
+            self.assets.open_unconfirmed();
+        }
         let Some(group) = self.node.meta_group().filter(|_| !self.node.is_live()) else { return };
         if self.node.lifecycle().is_due(index, group.status().last.1) {
             self.node.meta.lock().lifecycle.enter(Lifecycle::Live);
@@ -213,6 +219,15 @@ impl Owner for Cluster {
 
     fn save(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// The next leader must have got the requests that this one has handled, or it would repeat them.
+    fn drain<'a>(&'a self, hand_over: &'a HandOver) -> Drain<'a> {
+        Box::pin(async {
+            if let Some(system) = &self.ctx.system {
+                hand_over.flush(system).await;
+            }
+        })
     }
 
     fn waits_for_snapshots(&self) -> bool {

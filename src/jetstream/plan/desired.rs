@@ -10,6 +10,7 @@ use crate::base::Rng;
 use crate::base::json::is_zero;
 use crate::jetstream::events::unique_id;
 use crate::model::{Placement, RetentionPolicy, StreamConfig, Time};
+use crate::raft::wire::PeerId;
 use serde::{Deserialize, Serialize};
 
 /// The peers that a group is to have.
@@ -127,6 +128,12 @@ impl RaftGroup {
         }
     }
 
+    /// The present peers that are not about to leave.
+    pub fn staying(&self) -> Vec<PeerId> {
+        let staying = among(&self.peers, self.target().0);
+        staying.iter().filter_map(|peer| PeerId::decode(peer.as_bytes())).collect()
+    }
+
     /// All present and future peers.
     pub fn involved(&self) -> Vec<String> {
         union(&self.peers, self.target().0)
@@ -230,11 +237,11 @@ impl RaftGroup {
             return Some(self.arrived(replicas, stamp));
         }
         let members = among(&union(&desired.members, &report.members), peers);
-        let is_news = !same(peers, &self.peers) || !same(&members, &desired.members);
+        let has_changed = !same(peers, &self.peers) || !same(&members, &desired.members);
         desired.members = members;
         group.scale_up |= !without(peers, &self.peers).is_empty();
         group.peers.clone_from(peers);
-        is_news.then_some(group)
+        has_changed.then_some(group)
     }
 
     /// The group at its target.

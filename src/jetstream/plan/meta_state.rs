@@ -16,6 +16,10 @@ pub struct MetaState {
     pub lifecycle: Lifecycle,
     /// The last entry that the table includes.
     pub applied: u64,
+    /// Where the latest leader's log ended when this server first heard it, until that is applied.
+    pub leader_at: Option<u64>,
+    /// The times of creation of the streams that tables have had before the confirmed one.
+    pub earlier: BTreeSet<i64>,
     /// The log was empty at the start, so it says nothing about the streams in the store.
     pub is_blank: bool,
     /// This server has run on the store before, and left the log in doubt. A power cut may then have
@@ -74,6 +78,27 @@ impl MetaState {
         self.is_blank = index == 0;
         if !self.is_blank && !is_doubtful {
             self.lifecycle.enter(Lifecycle::Replaying { until: index });
+        }
+    }
+
+    /// Whether the table has caught up with a leader's since this process started.
+    pub fn is_confirmed(&self) -> bool {
+        self.leader_at.is_some_and(|last| self.applied >= last)
+    }
+
+    /// Takes the table of a snapshot.
+    pub fn restore(&mut self, table: Table) {
+        if !self.is_confirmed() {
+            self.earlier.extend(self.table.all().map(|one| one.stream.created.unix_ns()));
+        }
+        self.table = Arc::new(table);
+    }
+
+    /// Notes a deletion that may concern a stream which this process has not opened.
+    pub fn note_deleted(&mut self, gone: &StreamAssignment) {
+        if self.lifecycle != Lifecycle::Live || !self.is_confirmed() {
+            self.deleted.insert((gone.account().to_owned(), gone.config.name.clone()));
+            self.earlier.insert(gone.created.unix_ns());
         }
     }
 

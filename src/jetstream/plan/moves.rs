@@ -157,14 +157,14 @@ impl Planner {
 
     fn server_of(&self, request: &MoveRequest) -> Result<String, ApiError> {
         let fits = |wanted: &str, has: &str| wanted.is_empty() || wanted == has;
-        let is_meant = |peer: &String| {
+        let is_named = |peer: &String| {
             self.peers.find(peer).is_some_and(|peer| {
                 peer.name == request.server
                     && fits(&request.cluster, &peer.cluster)
                     && fits(&request.domain, &peer.domain)
             })
         };
-        self.members().into_iter().find(is_meant).ok_or(errors::CLUSTER_SERVER_NOT_MEMBER)
+        self.members().into_iter().find(is_named).ok_or(errors::CLUSTER_SERVER_NOT_MEMBER)
     }
 
     /// The assignment that restores the peers and configuration from before the pending changes.

@@ -163,10 +163,10 @@ impl Peers {
         if before.is_some_and(|before| before.has_left) {
             return false;
         }
-        let is_news = before
+        let has_changed = before
             .is_none_or(|before| before.offline || before.room.is_none() && peer.room.is_some());
         all.insert(id, peer);
-        is_news
+        has_changed
     }
 
     /// How many servers there are, and how many of them have JetStream.

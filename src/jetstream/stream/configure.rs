@@ -1,9 +1,7 @@
-//! Checks and updates the configurations of the streams of an account.
+//! Checks the configurations of the streams of an account.
 
-use super::{JsAccount, Stream};
+use super::JsAccount;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::events::Action;
-use crate::jetstream::metadata;
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::stream_config::{self, Setting};
 use crate::jetstream::reservations::Capacities;
@@ -91,30 +89,6 @@ impl JsAccount {
         };
         let (server, account) = (&options.limits, &**limits);
         check(&Setting { server, account, streams, capacities, pedantic, clustered })
-    }
-
-    /// Changes the configuration of the stream `name`. Blocks.
-    ///
-    /// # Errors
-    /// If the configuration is invalid, the change is not allowed, or the stream does not exist.
-    pub fn update_stream(
-        &self,
-        name: &str,
-        config: StreamConfig,
-        pedantic: bool,
-    ) -> Result<Arc<Stream>, ApiError> {
-        let mut config = self.check(pedantic, |setting| stream_config::check(config, setting))?;
-        if config.name != name {
-            return Err(errors::STREAM_MISMATCH);
-        }
-        let stream = self.stream(name)?;
-        metadata::set_stream_level(&mut config);
-        let old = stream.config();
-        let new =
-            self.check(pedantic, |setting| stream_config::check_update(&old, config, setting))?;
-        stream.update(new)?;
-        self.publish_stream_advisory(name, Action::Modify);
-        Ok(stream)
     }
 
     /// The configuration for a stream that is to be restored.

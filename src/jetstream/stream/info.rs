@@ -124,7 +124,22 @@ impl Stream {
         is_new: bool,
     ) -> Action {
         if assignment.subject.starts_with("$JS.API.STREAM.CREATE.") {
-            assignment.request().send(account, "stream_create", Ok(self.create_response(is_new)));
+            let (request, response) = (assignment.request(), Ok(self.create_response(is_new)));
+            match self.account.upgrade().filter(|_| is_new) {
+                // The stream's subscriptions take another route than the response, and the client
+                // publishes as soon as it has that.
+                Some(owner) => {
+                    let send = request.audit_now(account, "stream_create", response);
+                    self.ctx.tasks.spawn_abortable(async move {
+                        const FLUSH_MAX: std::time::Duration =
+                            std::time::Duration::from_millis(500);
+                        let flushed = owner.account.sublist.flush_routes();
+                        owner.ctx.hub.env.clock().timeout(FLUSH_MAX, flushed).await;
+                        send(&owner);
+                    });
+                }
+                None => request.send(account, "stream_create", response),
+            }
             return Action::Create;
         }
         assignment.request().send(

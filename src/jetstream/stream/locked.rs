@@ -79,6 +79,8 @@ impl Drop for Locked<'_> {
             let now = self.state.store.get().bytes();
             self.stream.counted.store(now, Ordering::Relaxed);
             self.stream.count(now, before);
+            let State { store, ingest, .. } = &mut *self.state;
+            ingest.count_held(store.get().subject_memory(), now);
         }
     }
 }

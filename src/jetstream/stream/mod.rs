@@ -16,7 +16,7 @@
 //! | `update.rs` | configuration updates |
 //! | `consumers.rs` | what it knows of its consumers |
 //! | `readers.rs` | its consumers, and those that wait for messages |
-//! | `takers.rs` | its consumers by filter |
+//! | `filter_index.rs` | its consumers by filter |
 //! | `replica/` | its place in a cluster |
 //! | `retention.rs` | removing messages that no consumer needs |
 //! | `removals.rs` | recently removed messages |
@@ -28,6 +28,7 @@ pub mod account;
 pub(in crate::jetstream) mod configure;
 mod consumers;
 mod erase;
+mod filter_index;
 mod freeze;
 mod info;
 pub mod ingest;
@@ -38,7 +39,6 @@ pub mod replica;
 pub mod retention;
 pub mod sourcing;
 mod store;
-mod takers;
 pub mod transfers;
 mod update;
 mod write_error;
@@ -105,6 +105,8 @@ pub struct Stream {
     syncs: OnceLock<CommitHandle>,
     /// See [`Stream::write_error`].
     write_error: OnceLock<String>,
+    /// The first consumer that has failed an assertion. Health checks must not wait for `consumers`.
+    pub aborted_consumer: OnceLock<String>,
     /// The bytes currently charged to the account.
     counted: AtomicU64,
     /// The cluster state; `None` on a standalone server.
@@ -147,6 +149,7 @@ impl Stream {
             consumers: Mutex::new(Rank::Consumers, BTreeMap::new()),
             keeps_all: AtomicBool::new(false),
             write_error: OnceLock::new(),
+            aborted_consumer: OnceLock::new(),
             unopened: Mutex::new(Rank::Leaf, Vec::new()),
             endpoint: OnceLock::new(),
             inbox: Inbox::default(),

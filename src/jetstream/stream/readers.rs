@@ -5,8 +5,8 @@
 //! Waking too many is harmless, so a change that is not known message by message wakes all.
 
 use super::StreamConsumer;
+use super::filter_index::FilterIndex;
 use super::removals::{Removals, gone};
-use super::takers::Takers;
 use crate::broker::{Posts, Work};
 use crate::jetstream::plan::consumer_config;
 use crate::model::ConsumerConfig;
@@ -27,7 +27,7 @@ pub struct Readers {
     /// Each consumer with the configuration whose filters are indexed.
     by_id: BTreeMap<u64, (Arc<dyn StreamConsumer>, Arc<ConsumerConfig>)>,
     /// Their ids by filter.
-    pub(super) by_filter: Takers,
+    pub(super) by_filter: FilterIndex,
     asleep: BTreeMap<u64, Arc<dyn Work>>,
     change: Change,
 }

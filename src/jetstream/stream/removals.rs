@@ -54,9 +54,9 @@ impl Removals {
         }
         let before = self.recent.len();
         self.recent.extend(effects.removed().map(|(seq, subject)| (seq, Subject::from(subject))));
-        let told = (self.recent.len() - before) as u64;
+        let recorded = (self.recent.len() - before) as u64;
         self.bytes += effects.removed().map(|(_, subject)| subject.len() as u64).sum::<u64>();
-        if gone != self.gone.wrapping_add(told) {
+        if gone != self.gone.wrapping_add(recorded) {
             // A purge does not report single messages, so consumers must recount.
             self.first += self.recent.len() as u64 + 1;
             (self.recent, self.bytes) = (VecDeque::new(), 0);

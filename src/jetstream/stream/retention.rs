@@ -41,7 +41,7 @@ fn drops_unwanted(stream: &Stream) -> bool {
 }
 
 /// Finds out which messages no consumer needs.
-struct Inquiry<'a> {
+struct InterestCheck<'a> {
     stream: &'a Stream,
     /// The id of a consumer that is known to be done with them.
     done: Option<u64>,
@@ -49,7 +49,7 @@ struct Inquiry<'a> {
     holder: Option<Arc<dyn StreamConsumer>>,
 }
 
-impl<'a> Inquiry<'a> {
+impl<'a> InterestCheck<'a> {
     fn new(stream: &'a Stream) -> Self {
         Self { stream, done: None, holder: None }
     }
@@ -71,14 +71,14 @@ impl<'a> Inquiry<'a> {
             // Consumers cannot be asked under the stream's lock.
             let next: Vec<_> = {
                 let state = self.stream.lock();
-                let takers = state.readers.by_filter.step(&mut search, subject);
-                has_consumer |= !takers.is_empty();
-                let others = takers.into_iter().filter(|taker| Some(taker.id) != self.done);
-                others.filter_map(|taker| Some((taker, state.readers.get(taker.id)?))).collect()
+                let entries = state.readers.by_filter.step(&mut search, subject);
+                has_consumer |= !entries.is_empty();
+                let others = entries.into_iter().filter(|entry| Some(entry.id) != self.done);
+                others.filter_map(|entry| Some((entry, state.readers.get(entry.id)?))).collect()
             };
             long_step::count(next.len());
-            if let Some((taker, holder)) = next.into_iter().find(|(_, it)| it.needs(seq, subject)) {
-                self.stream.lock().readers.by_filter.found(taker);
+            if let Some((entry, holder)) = next.into_iter().find(|(_, it)| it.needs(seq, subject)) {
+                self.stream.lock().readers.by_filter.found(entry);
                 self.holder = Some(holder);
                 return true;
             }
@@ -127,10 +127,11 @@ impl Work for Done {
                 stream.replica().inspect(Replica::enforce_retention_soon);
             }
             gone.clear();
-            let mut inquiry = Inquiry { done: Some(self.consumer), ..Inquiry::new(&stream) };
+            let mut check =
+                InterestCheck { done: Some(self.consumer), ..InterestCheck::new(&stream) };
             for seqs in self.seqs.chunks(BATCH_MAX) {
                 let messages = stream.lock().subjects(seqs);
-                gone.extend(inquiry.unneeded(&messages));
+                gone.extend(check.unneeded(&messages));
             }
         }
         stream.remove_done(&gone, posts);
@@ -155,12 +156,12 @@ pub fn enforce(stream: &Arc<Stream>) {
 
 /// Removes the unneeded messages of `filter` from `next` on. It stops at the backlog of a consumer.
 fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64) {
-    let mut inquiry = Inquiry::new(stream);
-    while !inquiry.are_all_needed(filter, next) {
+    let mut check = InterestCheck::new(stream);
+    while !check.are_all_needed(filter, next) {
         let messages = stream.lock().subjects_from(Filter::of(filter), next);
         let Some((last, _)) = messages.last() else { return };
         next = last + 1;
-        let gone = inquiry.unneeded(&messages);
+        let gone = check.unneeded(&messages);
         if !gone.is_empty() {
             service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
                 stream.remove_done(&gone, posts);
@@ -173,7 +174,7 @@ fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64) {
 pub fn first_if_unneeded(stream: &Stream) -> Option<u64> {
     let first_seq = stream.state().first_seq;
     let first = stream.lock().subjects(&[first_seq]);
-    Inquiry::new(stream).unneeded(&first).pop().filter(|_| drops_unwanted(stream))
+    InterestCheck::new(stream).unneeded(&first).pop().filter(|_| drops_unwanted(stream))
 }
 
 /// Removes the messages before `end` that no consumer needs, from this replica alone. Blocks.
@@ -184,7 +185,7 @@ pub fn remove_unneeded_before(stream: &Arc<Stream>, end: u64) {
         messages.retain(|(seq, _)| *seq < end);
         let Some((last, _)) = messages.last() else { return };
         next = last + 1;
-        let gone = Inquiry::new(stream).unneeded(&messages);
+        let gone = InterestCheck::new(stream).unneeded(&messages);
         service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
             stream.remove_now(&gone, posts)
         });

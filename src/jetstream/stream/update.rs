@@ -15,6 +15,8 @@ impl Stream {
     /// # Errors
     /// If consumers exceed the new limits, or on an I/O error.
     pub(crate) fn update(self: &Arc<Self>, new: StreamConfig) -> Result<(), ApiError> {
+        let replica = self.replica();
+        let _role = replica.as_ref().map(|replica| replica.hold_role());
         let old = self.config();
         let consumers = self.all_attached();
         // In a cluster the update is decided, and a server that refused it would stay unhealthy.
@@ -32,7 +34,7 @@ impl Stream {
             state.take_effects(&mut Effects::default());
         }
         self.ctx.reservations.change(Some(&new), Some(&old));
-        if self.leads() {
+        if self.leads() && !self.group().is_some_and(|group| group.is_draining()) {
             self.log_unusable_extensions();
             self.subscribe(&new.subjects);
         }
@@ -54,7 +56,8 @@ impl Stream {
         let (endpoint, seed) = (self.endpoint(), self.ctx.hub.seed);
         let wanted: BTreeSet<_> = subjects.iter().map(String::as_bytes).collect();
         for sub in endpoint.subs() {
-            if !wanted.contains(sub.subject()) && endpoint.remove_sub(seed, &sub) {
+            let stays = wanted.contains(sub.subject()) && !sub.is_withdrawn();
+            if !stays && endpoint.remove_sub(seed, &sub) {
                 account.account.sublist.remove(&sub);
                 sub.close();
             }

@@ -1,13 +1,31 @@
-//! What happens when a stream cannot write its files.
+//! What happens when a stream cannot write its files, or fails an assertion while it stores.
 
 use super::Stream;
 use crate::jetstream::context::concerns_all_streams;
+use crate::jetstream::group::Transition;
 use std::io;
 
 impl Stream {
     /// The error after which this stream stores nothing until it is opened again.
     pub fn write_error(&self) -> Option<&str> {
         self.write_error.get().map(String::as_str)
+    }
+
+    /// Halts this stream after a failed assertion in a turn.
+    #[cold]
+    pub(super) fn abort(&self, problem: &str) {
+        self.write_error.get_or_init(|| "invariant violated, see the log".to_owned());
+        if let Some(account) = self.account.upgrade() {
+            self.ctx.hub.log.error(format_args!(
+                "Invariant violated, stopping stream '{} > {}' until a restart: {problem}",
+                account.account.name, self.name
+            ));
+        }
+        let Some(replica) = self.replica() else { return };
+        // At once, so that the entries of this turn never count as applied.
+        replica.group().inspect(|group| group.abort(problem));
+        // Halting takes locks that the caller may hold.
+        self.ctx.tasks.spawn_blocking(move || _ = replica.lifecycle().apply(Transition::Fail));
     }
 
     /// Stops this stream, and this server's member of its group. Other streams go on, unless the

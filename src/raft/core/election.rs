@@ -85,11 +85,12 @@ impl Core {
             self.actions.push(Action::QuorumLost);
         }
         self.enter_term(self.term + 1);
-        self.vote = Some(self.id);
+        (self.vote, self.is_vote_cast) = (Some(self.id), true);
         (self.overrun, self.ahead) = (false, false);
         self.set_leader(None);
         let again = if self.had_leader { Mono(u64::MAX) } else { now.after(ASK_AGAIN) };
-        self.role = Role::Candidate { votes: BTreeSet::new(), doubtful: BTreeSet::new(), again };
+        let (votes, doubtful, awaited) = (BTreeSet::new(), BTreeSet::new(), self.assigned.clone());
+        self.role = Role::Candidate { votes, doubtful, awaited, again };
         self.reset_election(now, ELECTION_TIMEOUT);
         self.save_vote();
         self.request_votes();
@@ -129,7 +130,7 @@ impl Core {
         let is_current = request.term == self.term && request.term > 0;
         let granted = is_current && free && theirs >= self.last();
         if granted {
-            self.vote = Some(request.candidate);
+            (self.vote, self.is_vote_cast) = (Some(request.candidate), true);
             self.reset_election(now, ELECTION_TIMEOUT);
         } else if is_current && self.vote.is_none() && !self.is_candidate() {
             // The candidate cannot win against this log, so this member should try.
@@ -175,7 +176,8 @@ impl Core {
         let rescued = self.members.rescued_until().is_some() && self.last().index > 0;
         let (counts, quorum) = (self.members.may_vote(peer), self.members.quorum());
         let size = self.members.size();
-        let Role::Candidate { votes, doubtful, .. } = &mut self.role else { return };
+        let Role::Candidate { votes, doubtful, awaited, .. } = &mut self.role else { return };
+        awaited.retain(|other| *other != peer);
         if counts {
             if in_doubt && !rescued {
                 doubtful.insert(peer)
@@ -184,7 +186,7 @@ impl Core {
             };
         }
         // A unanimous vote proves that no log is ahead of this one.
-        if votes.len() >= quorum || votes.len() + doubtful.len() >= size {
+        if votes.len() >= quorum || votes.len() + doubtful.len() >= size && awaited.is_empty() {
             let voters: Vec<PeerId> = votes.union(doubtful).copied().collect();
             self.lead(now, &voters);
         }

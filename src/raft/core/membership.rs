@@ -153,8 +153,16 @@ impl Core {
         if self.had_leader {
             return Err(MembershipError::LeaderKnown);
         }
-        self.members.resize(size.max(BOOT_SIZE_MIN));
+        // After a restart, the members that the log names still count.
+        let logged = if self.last().index > 0 { self.members.peers().len() } else { 0 };
+        self.members.resize(size.max(BOOT_SIZE_MIN).max(logged as u32));
         Ok(())
+    }
+
+    /// Names the peers that the meta layer has assigned to the group. A doubtful log may have lost
+    /// the entries that added them, so doubtful votes count only if these peers vote, too.
+    pub fn set_assigned(&mut self, peers: Vec<PeerId>) {
+        self.assigned = peers;
     }
 
     /// Sets the group's size and replicates the new peer state.

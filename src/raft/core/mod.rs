@@ -137,6 +137,8 @@ enum Role {
     Candidate {
         votes: BTreeSet<PeerId>,
         doubtful: BTreeSet<PeerId>,
+        /// The assigned peers that have not voted for it.
+        awaited: Vec<PeerId>,
         /// When the vote request is repeated.
         again: Mono,
     },
@@ -152,6 +154,9 @@ pub struct Core {
 
     term: u64,
     vote: Option<PeerId>,
+    /// Whether the vote was given to a candidate since the start. One that was loaded was not, nor
+    /// one that only closes the term after a query.
+    is_vote_cast: bool,
     /// Term and vote as they were saved last.
     saved: (u64, Option<PeerId>),
     role: Role,
@@ -188,6 +193,8 @@ pub struct Core {
     preferred: bool,
 
     members: Members,
+    /// See [`Core::set_assigned`].
+    assigned: Vec<PeerId>,
     managed: bool,
     observer: bool,
     contacts: BTreeMap<PeerId, Contact>,
@@ -209,7 +216,7 @@ pub struct Core {
     overrun: bool,
     /// How often a backlog made this member step down or ignore its leader.
     overruns: u64,
-    told: (Option<PeerId>, bool, u64),
+    reported_leader: (Option<PeerId>, bool, u64),
 
     /// Counts snapshots; `checkpoint` is the one that the owner is making.
     snapshots: u64,
@@ -244,6 +251,7 @@ impl Core {
             // A member cannot have entries of a term that it has not seen.
             term: term.max(last.term),
             vote: vote.filter(|_| term >= last.term),
+            is_vote_cast: false,
             saved: (term, vote),
             role: Role::Follower(Following::default()),
             leader: None,
@@ -266,6 +274,7 @@ impl Core {
             joining,
             preferred: false,
             members,
+            assigned: Vec::new(),
             managed: start.managed,
             observer: start.observer || joining,
             contacts: BTreeMap::new(),
@@ -279,7 +288,7 @@ impl Core {
             paused: false,
             overrun: false,
             overruns: 0,
-            told: (None, false, 0),
+            reported_leader: (None, false, 0),
             snapshots: 0,
             checkpoint: None,
             carried: None,
@@ -349,6 +358,11 @@ impl Core {
         self.vote
     }
 
+    /// Whether this member has voted in the election of its leader, since it started.
+    pub fn has_elected_leader(&self) -> bool {
+        self.is_vote_cast && self.vote == self.leader
+    }
+
     /// The last entry of its log.
     pub fn last(&self) -> Position {
         self.terms.last()
@@ -389,7 +403,7 @@ impl Core {
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.term, "terms only grow");
         (self.term, self.vote, self.leader_at) = (term, None, None);
-        (self.diverged, self.hand_over) = (false, None);
+        (self.is_vote_cast, self.diverged, self.hand_over) = (false, false, None);
         self.drop_withheld_answers();
     }
 

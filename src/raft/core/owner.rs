@@ -212,8 +212,8 @@ impl Core {
         let (leader, leading) = (self.leader, self.leads());
         // Without a leader, a term change is not reported.
         let now = (leader, leading, if leader.is_some() { self.term } else { 0 });
-        if self.told != now {
-            self.told = now;
+        if self.reported_leader != now {
+            self.reported_leader = now;
             self.actions.push(Action::Leader { leader, leading, term: self.term });
         }
     }

@@ -18,7 +18,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, Default)]
 pub struct TermQuery {
     /// Who has answered, and whether its log is sound. Others may have lost their terms, too.
-    told: BTreeMap<PeerId, bool>,
+    answers: BTreeMap<PeerId, bool>,
     /// When the next request may leave.
     next: Mono,
     /// The term in which the log has matched the leader's. Only then are the members known.
@@ -51,7 +51,7 @@ impl Core {
     /// Notes another member's term. The caller has entered it, if it is a later one.
     pub(super) fn note_term(&mut self, response: &VoteResponse) {
         if let Some(query) = self.query.as_mut().filter(|_| response.peer != self.id) {
-            *query.told.entry(response.peer).or_default() |= !response.empty;
+            *query.answers.entry(response.peer).or_default() |= !response.empty;
             self.confirm_match();
         }
     }
@@ -67,16 +67,16 @@ impl Core {
     fn confirm_match(&mut self) {
         if let Some(query) = &self.query {
             let others = self.members.peers().iter().filter(|peer| **peer != self.id);
-            let told: Vec<_> = others.map(|peer| query.told.get(peer)).collect();
-            let sound = told.iter().filter(|told| **told == Some(&true)).count();
-            let all_told = told.iter().all(Option::is_some);
-            let is_known = all_told || sound + self.members.quorum() > self.members.size();
+            let answers: Vec<_> = others.map(|peer| query.answers.get(peer)).collect();
+            let sound = answers.iter().filter(|answer| **answer == Some(&true)).count();
+            let all_answered = answers.iter().all(Option::is_some);
+            let is_known = all_answered || sound + self.members.quorum() > self.members.size();
             if !is_known || query.matched != Some(self.term) {
                 return;
             }
             // Any candidate that had this member's vote has told that term or a later one. This term
             // has its leader, so the member is free to vote in the next.
-            if all_told && self.leader.is_some() {
+            if all_answered && self.leader.is_some() {
                 self.silent_until = None;
                 self.vote = self.vote.or(self.leader);
                 self.save_vote();

@@ -75,10 +75,16 @@ fn all(fs: &dyn Fs, dir: &Path) -> Result<Vec<(Position, PathBuf)>, FileError> {
     Ok(found)
 }
 
-/// Removes unfinished snapshot files left by a crash.
+/// Removes unfinished snapshot files left by a crash, and replaces a lost folder.
 fn tidy_up(fs: &dyn Fs, dir: &Path) -> Result<(), FileError> {
     let folder = dir.join(DIR);
-    let paths = fs.read_dir(&folder).unwrap_or_default();
+    let paths = match fs.read_dir(&folder) {
+        Err(e) if e.kind() == ErrorKind::NotFound => {
+            let made = fs.create_dir_all(&folder).and_then(|()| fs.sync_dir(dir));
+            return made.map_err(FileError::io(&folder));
+        }
+        paths => paths.unwrap_or_default(),
+    };
     let unfinished = |path: &Path| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         name.starts_with("new.") || name.ends_with(".tmp")

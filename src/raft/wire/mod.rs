@@ -5,7 +5,7 @@
 //! | [`AppendEntry`] | `$NRG.AE.<group>`, or the inbox of a catch-up | [`AppendEntryResponse`] |
 //! | [`VoteRequest`] | `$NRG.V.<group>` | [`VoteResponse`] |
 //! | a forwarded proposal: its data alone | `$NRG.P.<group>` | an empty message, if asked for |
-//! | a forwarded removal: a [`PeerId`] alone | `$NRG.RP.<group>` | an empty message, if asked for |
+//! | a forwarded removal: a [`PeerId`] alone | `$NRG.RP.<group>` | none |
 //!
 //! Numbers are little-endian. Decoding checks all lengths, so a peer's input cannot cause a panic.
 

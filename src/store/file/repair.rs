@@ -296,8 +296,18 @@ impl Repair<'_, '_> {
         Ok(plans)
     }
 
-    fn cut(&self, index: u32, at: u64) -> Result<Done, FileError> {
-        let path = layout::block(&self.found.messages_dir, index);
+    /// Cuts the end off a block. Keeps a copy if that end has readable records.
+    fn cut(&mut self, index: u32, at: u64) -> Result<Done, FileError> {
+        let (dir, config) = (&self.found.messages_dir, &self.found.info.config);
+        let path = layout::block(dir, index);
+        if config.mirror.is_some() || !config.sources.is_empty() {
+            let content = self.read(index, &path, &layout::block_key(dir, index))?;
+            let (hash, mut has_records) = (KeyedHash::for_block(&self.name, index), false);
+            block::scan(&content.bytes, &hash, |offset, _| has_records |= offset as u64 > at);
+            if has_records {
+                self.keep(index, &content)?;
+            }
+        }
         let mode = OpenMode { write: true, ..OpenMode::default() };
         let cut = self.place.fs.open(&path, mode).and_then(|file| {
             let bytes = file.len()?.saturating_sub(at);

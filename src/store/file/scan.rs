@@ -26,6 +26,8 @@ use std::cmp::Ordering;
 
 /// Number of messages whose subjects are looked up together.
 const TOGETHER: usize = 64;
+/// The least that a disk writes as a whole.
+const SECTOR: usize = 512;
 
 /// A scan of all blocks, newest first.
 pub(super) struct Scan<'r> {
@@ -201,7 +203,9 @@ impl<'r> Scan<'r> {
         let hash = KeyedHash::for_block(&self.stream, index);
         let known = self.index.filter(|_| self.end == End::Unknown);
         let mut is_end_there = false;
-        let unreadable = block::scan(block.records, &hash, |at, record| {
+        let hole = is_last.then(|| self.hole_in_copy(block, &hash)).flatten();
+        let records = &block.records[..hole.map_or(block.records.len(), |hole| hole.from)];
+        let mut unreadable = block::scan(records, &hash, |at, record| {
             is_end_there |= known.is_some_and(|known| {
                 let is_end = index == known.last_block && record.hash == known.last_hash;
                 is_end || is_newer(&record, known)
@@ -219,6 +223,7 @@ impl<'r> Scan<'r> {
                 self.entries.push(Entry { seq: record.seq, at, is_message });
             }
         });
+        unreadable.extend(hole);
         self.newest_tombstone = self.newest_tombstone.max(newest_tombstone);
         if let Some(known) = known {
             // Block numbers increase, except that an emptied stream begins again with lower ones.
@@ -248,6 +253,31 @@ impl<'r> Scan<'r> {
             self.next_seq = Some(first.seq.min(self.next_seq.unwrap_or(u64::MAX)));
         }
         self.out.blocks.push(state);
+    }
+
+    /// The end of the last block, from a sector that a power cut has left unwritten, if the stream
+    /// only copies others. It goes on after its last message, so it would never fill that hole.
+    fn hole_in_copy(&self, block: &Block<'_>, hash: &KeyedHash) -> Option<block::Unreadable> {
+        let config = &self.out.info.config;
+        let copies = config.mirror.is_some() || !config.sources.is_empty();
+        if !copies || !config.subjects.is_empty() || !block.is_plain || self.end == End::Sound {
+            return None;
+        }
+        // What the index covers was synced.
+        let (synced_seq, mut synced_until) = (self.index.map_or(0, |it| it.totals.last_seq), 0);
+        let unreadable = block::scan(block.records, hash, |at, record| {
+            if record.kind != Kind::Tombstone && record.seq <= synced_seq {
+                synced_until = at;
+            }
+        });
+        let is_unwritten = |part: &block::Unreadable| {
+            let mut ends = ((part.from + 1).next_multiple_of(SECTOR)..=part.until).step_by(SECTOR);
+            ends.any(|end| {
+                block.records[part.from.max(end - SECTOR)..end].iter().all(|it| *it == 0)
+            })
+        };
+        let hole = unreadable.into_iter().find(|it| it.from >= synced_until && is_unwritten(it))?;
+        Some(block::Unreadable { until: block.records.len(), ..hole })
     }
 
     fn ends_within_batch(&self, block: &Block<'_>) -> bool {

@@ -196,6 +196,25 @@ impl Transform {
         }
     }
 
+    /// A pattern that covers all subjects that it can produce.
+    pub fn results(&self) -> Vec<u8> {
+        let mut tokens = Vec::new();
+        for part in &self.parts {
+            match part {
+                Part::Literal(text) => tokens.push(text.as_str()),
+                Part::Wildcard(_)
+                | Part::Partition { .. }
+                | Part::Random(_)
+                | Part::Cut { how: Cut::Left | Cut::Right, .. } => tokens.push("*"),
+                Part::Rest | Part::Split { .. } | Part::Cut { .. } => {
+                    tokens.push(">");
+                    break;
+                }
+            }
+        }
+        tokens.join(".").into_bytes()
+    }
+
     /// The source pattern.
     pub fn source(&self) -> &str {
         &self.source

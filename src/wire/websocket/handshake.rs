@@ -205,7 +205,7 @@ pub struct Opening<'a> {
 /// The extensions that the hub accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub struct Agreed {
+pub struct Negotiated {
     pub compressed: bool,
     pub unmasked: bool,
 }
@@ -236,7 +236,7 @@ impl Opening<'_> {
     ///
     /// # Errors
     /// If the hub refuses, or does not speak WebSocket.
-    pub fn judge(&self, head: &[u8]) -> Result<Agreed, String> {
+    pub fn judge(&self, head: &[u8]) -> Result<Negotiated, String> {
         let answer = Response::parse(head)?;
         let is = |name: &str, value: &str| answer.value(name).eq_ignore_ascii_case(value);
         let accepted = answer.status == 101
@@ -252,7 +252,7 @@ impl Opening<'_> {
             return Err("compression negotiation error".to_owned());
         }
         let unmasked = self.unmasked && answer.value(NO_MASKING) == "true";
-        Ok(Agreed { compressed, unmasked })
+        Ok(Negotiated { compressed, unmasked })
     }
 }
 

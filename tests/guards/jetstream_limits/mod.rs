@@ -5,7 +5,9 @@ mod consumer_costs;
 mod consumers;
 mod errors;
 mod groups;
+mod in_flight;
 mod memory;
+mod overhead;
 mod time;
 
 use crate::kit::{Client, JETSTREAM, Server};

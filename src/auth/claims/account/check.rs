@@ -4,6 +4,7 @@ use super::{Account, Authorization, Destination, Export, Import, Limits, Sharing
 use crate::auth::claims::activation::Activation;
 use crate::auth::claims::issues::quote;
 use crate::auth::claims::subjects::{self, has_wildcard, is_within};
+use crate::auth::claims::user::DATA_IGNORED;
 use crate::auth::claims::{Claims, Issues, decode};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::ds::overlap::Steps;
@@ -69,6 +70,9 @@ impl Claims<Account> {
             let traffic = quote(account.cluster_traffic.as_bytes());
             issues.error(format!("unknown cluster traffic option: {traffic}"));
         }
+        if account.limits_data() {
+            issues.warning(DATA_IGNORED);
+        }
         let self_signed = PublicKey::parse_kind(&self.issuer, Kind::Account).is_ok();
         if self_signed && !account.has_no_limits_set() {
             issues.warning("self-signed account JWTs shouldn't contain operator limits");
@@ -78,6 +82,12 @@ impl Claims<Account> {
 }
 
 impl Account {
+    /// Whether the account or one of its scoped keys has a `data` limit.
+    pub fn limits_data(&self) -> bool {
+        let mut templates = self.signing_keys.iter().filter_map(|key| key.template.as_ref());
+        self.limits.data > 0 || templates.any(|template| template.limits_data())
+    }
+
     fn has_no_limits_set(&self) -> bool {
         self.limits == Limits::default() && self.jetstream == Default::default()
     }

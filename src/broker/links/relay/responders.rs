@@ -10,7 +10,28 @@ use crate::broker::sub::Subscription;
 use crate::broker::sublist::Collect;
 use std::sync::Arc;
 
+/// The subscriptions of one relay that match a subject.
+struct OfRelay<'a>(&'a Arc<Endpoint>, Vec<Arc<Subscription>>);
+
+impl Collect for OfRelay<'_> {
+    fn plain(&mut self, subs: &[Arc<Subscription>]) {
+        let relay = Arc::as_ptr(self.0);
+        self.1.extend(subs.iter().filter(|sub| sub.endpoint().as_ptr() == relay).cloned());
+    }
+
+    fn group(&mut self, _: &[Arc<Subscription>]) {}
+}
+
 impl Account {
+    /// The accounts and subjects that service imports relay a message on `subject` to.
+    pub fn relayed_to(&self, subject: &[u8]) -> Vec<(Arc<Self>, Vec<u8>)> {
+        let Some(relay) = self.links.relay.get() else { return Vec::new() };
+        let mut found = OfRelay(&relay.endpoint, Vec::new());
+        self.sublist.collect(subject, &mut found);
+        let imports = found.1.iter().filter_map(|sub| relay.import(sub));
+        imports.filter_map(|it| it.exporter.upgrade().zip(it.subjects.target(subject))).collect()
+    }
+
     /// Whether requests to `subject` go to a service of another account than the system account,
     /// from which all accounts of a cluster import JetStream's API.
     pub fn imports_service(&self, subject: &[u8]) -> bool {

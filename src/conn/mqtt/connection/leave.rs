@@ -45,6 +45,10 @@ impl Connection {
         let is_stopping = self.inner.who.ctx().phase() == Phase::ShuttingDown;
         let is_allowed = self.will.as_ref().is_some_and(|will| self.may_leave(will));
         let waits = |delay_s: u32| is_stopping || is_allowed && delay_s > 0;
+        if session.is_held_by(&self.client) {
+            // Tending the session would drop the will from its record before a stream has it.
+            sessions.deadlines.clear(&session.hash);
+        }
         let keeps_will = self.detach(&link, waits);
         let has_detached = keeps_will.is_some();
         self.say_why(ended);
@@ -110,10 +114,14 @@ impl Connection {
     }
 
     /// Removes the stored copy of the will. If a stream was to keep the published will and was
-    /// unavailable, the session publishes it again instead.
+    /// unavailable, the session publishes it again instead, on whichever server has it by then.
     async fn end_stored_will(&self, Link { sessions, session }: &Link, is_kept: bool) {
         let Some(seq) = self.stored_will else { return };
-        if is_kept && !sessions.api.settle_closed(&self.client).await && sessions.has(session) {
+        if is_kept && !sessions.api.settle_closed(&self.client).await {
+            if !sessions.has(session) {
+                // The record still names the copy, unless the client is back and has removed it.
+                return;
+            }
             let mut state = session.lock();
             if state.left_ms.is_some() && state.will.is_none() {
                 state.will = Some(Box::new(StoredWill { seq, delay: 0 }));

@@ -167,7 +167,12 @@ impl Connection {
         let link = self.link.as_ref().filter(|_| message.retain);
         let storing = link.map(|link| link.sessions.retained.backlog.begin());
         let result = match batch.admit(&self.inner.who.publisher(*now), &publication) {
-            Ok(result) if !topic::is_reserved(result.delivered_as(subject)) => result,
+            Ok(result)
+                if !topic::is_reserved(result.delivered_as(subject))
+                    && self.inner.who.denied_target(&publication, &result).is_none() =>
+            {
+                result
+            }
             Ok(result) | Err(result) => {
                 let (qos, identifier) =
                     if let Cause::Packet(identifier) = cause { (qos, identifier) } else { (0, 0) };

@@ -2,7 +2,8 @@
 //! on the way: at once, in order, and before newer messages.
 //!
 //! The consumers would repeat those deliveries only after `ack_wait`. So the outbox waits, each
-//! of them gets a NAK, and the outbox starts again when they have come.
+//! of them gets a NAK, and the outbox starts again when they have come. If JetStream stays
+//! unavailable the connection ends, since newer messages would overtake them.
 
 use super::Connection;
 use super::ended::Ended;
@@ -23,6 +24,8 @@ use std::time::Duration;
 
 /// How long a client waits for the repeated deliveries.
 const GATHERING_MAX: Duration = Duration::from_secs(2);
+/// How often they are requested. A NAK or its delivery is lost if the consumer's leader fails.
+const ROUNDS: usize = 3;
 /// How long it waits for the leaders of consumers and streams, and the pause between its questions.
 const ELECTION_MAX: Duration = Duration::from_secs(15);
 const ELECTION_PAUSE: Duration = Duration::from_millis(250);
@@ -89,7 +92,7 @@ impl Connection {
             return Err(Ended::because(Reason::UNSPECIFIED, text.to_owned()));
         }
         self.reload_retained(link).await;
-        if self.recall(link, Scope::All).await {
+        if self.recall(link, Scope::All).await? {
             self.client.deliver_now(|delivery| delivery.outbox.restart(&mut delivery.writer));
         }
         Ok(())
@@ -104,7 +107,7 @@ impl Connection {
         // The client's acks must reach the consumers first, or their messages would come again.
         self.settle().await?;
         if let Some(link) = &self.link
-            && self.recall(link, Scope::Lost).await
+            && self.recall(link, Scope::Lost).await?
         {
             self.client.deliver_now(|delivery| delivery.outbox.close_gap());
         }
@@ -143,40 +146,42 @@ impl Connection {
 
     /// Has the consumers repeat what is pending and has not come, and waits a while for it. Returns
     /// whether the outbox may go on: a closing connection still writes, but has not waited.
-    async fn recall(&self, link: &Link, scope: Scope) -> bool {
-        let clock = self.inner.who.hub.env.clock();
-        let end = clock.now().after(ELECTION_MAX);
-        // A closed connection must not keep the session from its client's next one.
-        let endpoint = &self.client.endpoint;
-        let may_wait = || clock.now() < end && endpoint.closing().is_none();
-        let consumers = self.ask_consumers(link, scope, &may_wait).await;
-        if !consumers.is_empty() && self.reject_missing(link, &consumers, &may_wait).await {
-            let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
-            clock.timeout(GATHERING_MAX, has_all).await;
+    async fn recall(&self, link: &Link, scope: Scope) -> Result<bool, Ended> {
+        match self.recall_in_rounds(link, scope).await {
+            _ if self.client.endpoint.closing().is_some() => Ok(false),
+            Ok(()) => Ok(true),
+            Err(problem) => {
+                Err(format!("unable to recall unacknowledged messages: {problem}").into())
+            }
         }
-        endpoint.closing().is_none()
     }
 
-    /// The consumers that have deliveries without an ack.
-    async fn ask_consumers(
-        &self,
-        link: &Link,
-        scope: Scope,
-        may_wait: MayWait<'_>,
-    ) -> Vec<Pending> {
-        let answers: Vec<_> = {
-            let state = link.session.lock();
-            let messages = state.consumers.values().map(|config| (MESSAGES.0, config));
-            let all = messages.chain(state.releases.iter().map(|config| (RELEASES.0, config)));
-            let is_asked = |config: &Durable| match scope {
-                Scope::All => state.live.routes.contains_key(config.deliver_subject.as_bytes()),
-                Scope::Lost => state.outbox.lost(&config.durable_name).is_some(),
-            };
-            all.filter(|(_, config)| is_asked(config))
-                .map(|(stream, config)| self.ask(link, scope, stream, config.clone(), may_wait))
-                .collect()
-        };
-        all(answers).await.into_iter().flatten().collect()
+    /// Fails if JetStream is unavailable. What a leader does not repeat in any round is taken to be
+    /// gone, or its client could never connect again.
+    async fn recall_in_rounds(&self, link: &Link, scope: Scope) -> Result<(), ApiError> {
+        let (clock, endpoint) = (self.inner.who.hub.env.clock(), &self.client.endpoint);
+        let mut consumers = consumers_in(link, scope);
+        for _ in 0..ROUNDS {
+            let end = clock.now().after(ELECTION_MAX);
+            // A closed connection must not keep the session from its client's next one.
+            let may_wait = || clock.now() < end && endpoint.closing().is_none();
+            let ask = |(stream, config)| self.ask(link, scope, stream, config, &may_wait);
+            let answers: Vec<_> = consumers.into_iter().map(ask).collect();
+            let answers = all(answers).await.into_iter().filter_map(Result::transpose);
+            let pending = answers.collect::<Result<Vec<_>, _>>()?;
+            if pending.is_empty() {
+                break;
+            }
+            self.reject_missing(link, &pending, &may_wait).await?;
+            let has_found_all = may_wait();
+            let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
+            let has_all = clock.timeout(GATHERING_MAX, has_all).await.is_some();
+            if has_found_all && has_all || endpoint.closing().is_some() {
+                break;
+            }
+            consumers = pending.into_iter().map(|one| (one.stream, one.config)).collect();
+        }
+        Ok(())
     }
 
     /// The state of a consumer, if it has deliveries without an ack.
@@ -187,7 +192,7 @@ impl Connection {
         stream: &'static str,
         config: Box<Durable>,
         may_wait: MayWait<'_>,
-    ) -> Option<Pending> {
+    ) -> Result<Option<Pending>, ApiError> {
         let (api, name) = (&sessions.api, &*config.durable_name);
         let lost = session.lock().outbox.lost(name);
         let info = match scope {
@@ -197,23 +202,30 @@ impl Connection {
         if scope == Scope::All && info.as_ref().is_err_and(|e| e.is(ApiError::NO_CONSUMER)) {
             self.restore_consumer(api, stream, &config).await;
         }
-        let info = info.ok();
-        // Without an answer the gap is given up, and its messages follow after `ack_wait`.
+        let info = match info {
+            Err(problem) if problem.is_temporary() => return Err(problem),
+            info => info.ok(),
+        };
+        // The gap of a consumer that is gone is given up.
         let covered = info.as_ref().map(|info| info.delivered.consumer_seq).max(lost);
         let mut state = session.lock();
         if let Some(covered) = covered.filter(|_| state.is_held_by(&self.client)) {
             state.outbox.recalled(name, covered);
         }
-        info.filter(|info| info.num_ack_pending > 0).map(|info| Pending { stream, config, info })
+        Ok(info.filter(|info| info.num_ack_pending > 0).map(|info| Pending {
+            stream,
+            config,
+            info,
+        }))
     }
 
-    /// Sends a NAK for each delivery that has not come. Returns whether there is any.
+    /// Sends a NAK for each delivery that has not come.
     async fn reject_missing(
         &self,
         Link { sessions, session }: &Link,
         consumers: &[Pending],
         may_wait: MayWait<'_>,
-    ) -> bool {
+    ) -> Result<(), ApiError> {
         let api = &sessions.api;
         let (mut progress, mut posts, mut expected) =
             (session.lock().outbox.progress(), Posts::default(), 0);
@@ -223,7 +235,7 @@ impl Connection {
             // The consumer's answer does not count what it has delivered since.
             progress.present.retain(|seq| *seq <= info.delivered.stream_seq);
             let missing = info.num_ack_pending.saturating_sub(progress.present.len());
-            let seqs = consumer.candidates(api, progress, missing, may_wait).await;
+            let seqs = consumer.candidates(api, progress, missing, may_wait).await?;
             expected += missing.min(seqs.len());
             let (name, last) = (&config.durable_name, info.delivered.consumer_seq);
             for seq in seqs {
@@ -235,8 +247,22 @@ impl Connection {
         }
         self.client.deliver_now(|delivery| delivery.outbox.expect(expected));
         api.send(posts);
-        expected > 0
+        Ok(())
     }
+}
+
+/// The consumers that a recall asks, each with its stream.
+fn consumers_in(link: &Link, scope: Scope) -> Vec<(&'static str, Box<Durable>)> {
+    let state = link.session.lock();
+    let messages = state.consumers.values().map(|config| (MESSAGES.0, config));
+    let all = messages.chain(state.releases.iter().map(|config| (RELEASES.0, config)));
+    let is_asked = |config: &Durable| match scope {
+        Scope::All => state.live.routes.contains_key(config.deliver_subject.as_bytes()),
+        Scope::Lost => state.outbox.lost(&config.durable_name).is_some(),
+    };
+    all.filter(|(_, config)| is_asked(config))
+        .map(|(stream, config)| (stream, config.clone()))
+        .collect()
 }
 
 /// The state of a consumer. Waits a while until it has delivered its backlog, or a SUBSCRIBE could
@@ -271,7 +297,7 @@ async fn info_of_leader(
             Ok(info) if info.cluster.as_ref().is_none_or(Cluster::is_led) => return Ok(info),
             Err(problem) if !problem.is_temporary() || !may_wait() => return Err(problem),
             // Without a leader, the figures say nothing.
-            Ok(_) if !may_wait() => return Ok(Info::default()),
+            Ok(_) if !may_wait() => return Err(ApiError::no_leader()),
             _ => api.hub.env.clock().sleep(ELECTION_PAUSE).await,
         }
     }
@@ -291,10 +317,10 @@ impl Pending {
         progress: Progress,
         missing: usize,
         may_wait: MayWait<'_>,
-    ) -> Vec<u64> {
+    ) -> Result<Vec<u64>, ApiError> {
         let Progress { mut present, absent } = progress;
         if missing == 0 || absent.len() == missing {
-            return if missing == 0 { Vec::new() } else { absent };
+            return Ok(if missing == 0 { Vec::new() } else { absent });
         }
         // Another server has sent them, or they came between two connections. The API does not list
         // them, but they are among the consumer's messages behind its ack floor.
@@ -311,6 +337,9 @@ impl Pending {
                 Ok(next) if next.seq <= self.info.delivered.stream_seq => seq = next.seq,
                 Err(problem) if problem.is_temporary() => {
                     api.hub.env.clock().sleep(ELECTION_PAUSE).await;
+                    if !may_wait() {
+                        return Err(problem);
+                    }
                     continue;
                 }
                 _ => break,
@@ -322,6 +351,6 @@ impl Pending {
         }
         seqs.sort_unstable();
         seqs.dedup();
-        seqs
+        Ok(seqs)
     }
 }

@@ -186,7 +186,7 @@ impl Receiver {
     }
 
     /// Counts a message of the client that awaits its stream's ack.
-    pub(crate) fn owe(&self) {
+    pub(crate) fn expect_ack(&self) {
         self.owed.fetch_add(1, Ordering::SeqCst);
     }
 

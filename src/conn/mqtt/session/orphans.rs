@@ -17,6 +17,8 @@ use std::time::Duration;
 /// Time until the first round. Clients that return before it keep their sessions.
 const FIRST_ROUND: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Time between attempts to write the record of an orphan.
+const WRITE_PAUSE: Duration = Duration::from_millis(500);
 /// A server is gone if it has not answered in this many rounds.
 const MISSED_MAX: u8 = 3;
 /// Most servers to watch. Clients can forge their names.
@@ -83,6 +85,8 @@ impl Sessions {
             all(servers.iter().map(|server| self.check(server)).collect::<Vec<_>>()).await;
             if self.watch.needs_search.swap(false, Ordering::Relaxed) {
                 match self.search().await {
+                    // The next search must still know which servers are gone.
+                    Ok(()) if self.watch.needs_search.load(Ordering::Relaxed) => {}
                     Ok(()) => self
                         .watch
                         .servers
@@ -143,30 +147,45 @@ impl Sessions {
     }
 
     async fn adopt(self: &Arc<Self>, session: &Arc<Session>, origin: &str) {
+        let (is_own, seq) = (origin == self.api.server, session.lock().record);
+        // This server may have missed that the client of an absent session went to another one.
+        let is_outdated =
+            |known: Arc<Session>| !is_own && known.holder().is_none() && known.lock().record < seq;
+        let is_unknown = || self.by_hash(&session.hash).is_none_or(is_outdated);
         // A connected client that finds its session reserved takes that for a takeover.
-        let is_unknown = || self.by_hash(&session.hash).is_none();
-        let reserved = is_unknown().then(|| self.try_reserve(&session.id)).flatten();
-        let Some(reserved) = reserved.filter(|_| is_unknown()) else { return };
-        let (seq, was_connected) = {
+        if !is_unknown() {
+            return;
+        }
+        let Some(reserved) = self.try_reserve(&session.id).filter(|_| is_unknown()) else {
+            // The connection that is taking the session may fail.
+            return self.watch.search_again();
+        };
+        let was_connected = {
             let mut state = session.lock();
             let was_connected = state.left_ms.is_none();
             state.left_ms.get_or_insert_with(|| wall_ms(&self.api.hub));
-            (state.record, was_connected)
+            was_connected
         };
-        let is_own = origin == self.api.server;
-        // The write fails if the session has changed since it was read.
-        if (was_connected || !is_own)
-            && let Err(unsaved) = session.save(self).await
-        {
-            if !unsaved.cause.is(ApiError::WRONG_SEQUENCE) {
-                self.watch.search_again();
-            }
-            return;
+        // The write fails if the record has changed since it was read, if only by an earlier attempt.
+        if (was_connected || !is_own) && !self.save_until_answered(session).await {
+            return self.watch.search_again();
         }
         self.watch.note_taken(origin, &session.hash, seq);
         session.lock().outbox.park(&self.absent);
         self.add(session);
         drop(reserved);
         self.tend_after(session, Duration::ZERO);
+    }
+
+    /// Returns whether the record is written. A write without an answer may take effect at any later
+    /// time. The session's former server would then let go of it, and this one would not know.
+    async fn save_until_answered(&self, session: &Session) -> bool {
+        loop {
+            match session.save(self).await {
+                Err(unsaved) if unsaved.cause.is_temporary() => {}
+                saved => return saved.is_ok(),
+            }
+            self.api.hub.env.clock().sleep(WRITE_PAUSE).await;
+        }
     }
 }

@@ -1,17 +1,15 @@
-//! The meta leader's handlers that create, update and delete consumers.
+//! The assignments that the meta leader proposes for requests about consumers.
 
-use super::{ClusterApi, Decision};
+use super::ClusterApi;
 use crate::config::accounts::AccountJetStream;
-use crate::jetstream::api::consumers::{
-    self, CreateConsumerRequest, PauseRequest, check_identity, make_durable,
-};
-use crate::jetstream::api::{Call, Outcome};
+use crate::jetstream::api::Call;
+use crate::jetstream::api::consumers::CreateConsumerRequest;
+use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::assignment::{Assigned, ConsumerAssignment, consumer_replicas};
 use crate::jetstream::plan::consumer_config::{self, Plan, Setting};
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::table::{Change, Table};
-use crate::jetstream::stream::identity;
 use crate::model::{ConsumerConfig, StreamConfig, Time};
 use std::sync::Arc;
 
@@ -27,46 +25,16 @@ fn with_request(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<Consumer
     })
 }
 
-/// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`. The ephemeral consumers of mirrors and sources
-/// bypass the meta group and exist only on the server that led the stream when they began.
-pub fn create(cluster: &Arc<ClusterApi>, call: &Call<'_>, is_enough: bool) -> Outcome {
-    if let Ok(request) = CreateConsumerRequest::read(call)
-        && request.config.direct
-    {
-        let (account, stream) = (&call.account.account.name, &request.stream_name);
-        let known = cluster.read_latest_table(|table| {
-            table.get(account, stream).map(|one| one.stream.config.clone())
-        });
-        // Only the meta leader knows all consumers that count towards a limit.
-        let is_counted = |stream: &StreamConfig| {
-            consumer_config::is_counted(&request.config)
-                && consumer_config::is_limited(stream, &call.account.limits.load())
-        };
-        if known.is_some_and(|known| request.is_transient(known.retention) && !is_counted(&known)) {
-            return match call.account.stream(stream) {
-                Ok(stream) if stream.leads() => Outcome::Answer(consumers::create(call)),
-                // A source waits long for its answer, so it must not get lost in an election.
-                Ok(stream) if stream.group().is_some_and(|it| it.awaits_leader()) => Outcome::Again,
-                _ => Outcome::Silence,
-            };
-        }
-    }
-    cluster.decide_as_leader(call, is_enough, propose_consumer)
-}
-
-fn propose_consumer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let request = CreateConsumerRequest::read(call)?;
+/// Places or changes a consumer of the stream that was created at `since`. Its leader responds.
+pub fn propose_create(
+    cluster: &ClusterApi,
+    call: &Call<'_>,
+    request: CreateConsumerRequest,
+    since: Time,
+) -> Answer {
     let CreateConsumerRequest { stream_name, mut config, action, pedantic } = request;
-    if config.direct && config.sourcing && !config.name.is_empty() {
-        make_durable(&mut config);
-    }
     let account = call.account;
-    let (account_name, created) = (&account.account.name, Time::from_unix_ns(cluster.ctx.now_ns()));
-    let since = cluster
-        .meta
-        .read_proposed_table(|table| Some(table.get(account_name, &stream_name)?.stream.created))?;
-    let since = since.ok_or(errors::STREAM_NOT_FOUND)?;
-    check_identity(call, &config, &identity(since))?;
+    let (account_name, created) = (&account.account.name, cluster.creation_time());
     // The cluster would keep the assignment of a direct consumer after its end.
     config.direct = false;
     let read = |table: &Table| {
@@ -123,7 +91,7 @@ fn propose_consumer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
         };
         Ok(vec![Change::Consumer(with_request(call, assignment))])
     })?;
-    Ok(None)
+    call.answer_later()
 }
 
 /// The limits of the tier that a consumer belongs to by its own replicas. Fails if an update would
@@ -151,30 +119,33 @@ fn limits_for(
     Ok(limits)
 }
 
-/// `CONSUMER.DELETE.<stream>.<consumer>`.
-pub fn delete(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    call.no_body()?;
-    let (account, stream, name) = (&call.account.account.name, call.name(2), call.name(3));
+/// Removes a consumer's assignment. Its leader responds.
+pub fn propose_delete(cluster: &ClusterApi, call: &Call<'_>, stream: &str, name: &str) -> Answer {
+    let account = &call.account.account.name;
     cluster.meta.decide(|table| {
-        let known = table.get(account, &stream).ok_or(errors::STREAM_NOT_FOUND)?;
-        let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let known = table.get(account, stream).ok_or(errors::STREAM_NOT_FOUND)?;
+        let consumer = known.consumers.get(name).ok_or(errors::CONSUMER_NOT_FOUND)?;
         Ok(vec![Change::ConsumerGone(with_request(call, ConsumerAssignment::clone(consumer)))])
     })?;
-    Ok(None)
+    call.answer_later()
 }
 
-/// `CONSUMER.PAUSE.<stream>.<consumer>`.
-pub fn pause(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let request: PauseRequest = call.optional_body()?;
-    let (account, stream, name) = (&call.account.account.name, call.name(2), call.name(3));
+/// Assigns the configuration that `change` makes of the current one. The caller responds.
+pub fn propose_config(
+    cluster: &ClusterApi,
+    call: &Call<'_>,
+    stream: &str,
+    name: &str,
+    change: impl FnOnce(&ConsumerConfig) -> ConsumerConfig,
+) -> Result<(), ApiError> {
+    let account = &call.account.account.name;
     cluster.meta.decide(|table| {
-        let known = table.get(account, &stream).ok_or(errors::STREAM_NOT_FOUND)?;
-        let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let known = table.get(account, stream).ok_or(errors::STREAM_NOT_FOUND)?;
+        let consumer = known.consumers.get(name).ok_or(errors::CONSUMER_NOT_FOUND)?;
         if let Some(reason) = Offline::consumer_reason(consumer) {
             return Err(errors::consumer_offline_reason(reason));
         }
         let new = consumer.without_request();
-        Ok(vec![Change::Consumer(Arc::new(new.with_config(request.apply(&consumer.config))))])
-    })?;
-    Ok(Some(request.answer(cluster.ctx.now_ns())))
+        Ok(vec![Change::Consumer(Arc::new(new.with_config(change(&consumer.config))))])
+    })
 }

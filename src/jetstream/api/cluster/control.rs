@@ -1,14 +1,15 @@
 //! Operators' requests to the cluster, in the system account. The meta leader answers.
 
-use super::leaders::StepDownRequest;
-use super::{ClusterApi, Decision, streams};
+use super::{ClusterApi, streams};
 use crate::base::json;
+use crate::jetstream::api::account;
+use crate::jetstream::api::leaders::StepDownRequest;
 use crate::jetstream::common::request::Request;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::{self, Answer, success};
 use crate::jetstream::context::Identity;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::events::{ApiAudit, Asker, MetaRescue};
+use crate::jetstream::events::{AdvisoryClient, ApiAudit, MetaRescue};
 use crate::jetstream::group::Group;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::assignment::StreamAssignment;
@@ -43,6 +44,9 @@ struct Rescued<'a> {
     prev_quorum: usize,
     new_quorum: usize,
 }
+
+/// The meta leader's result for a request: a response, or none until its proposal is committed.
+type Decision = Result<Option<Vec<u8>>, ApiError>;
 
 /// The polling interval while waiting for a change to commit.
 const POLL: Duration = Duration::from_millis(50);
@@ -139,7 +143,7 @@ impl ClusterApi {
         }
         self.node.publish_system_event(&ApiAudit {
             server: &self.ctx.identity.name,
-            client: &Some(Asker::Elsewhere(self.operator_of(request).for_advisory())),
+            client: &Some(AdvisoryClient::Elsewhere(self.operator_of(request).for_advisory())),
             subject: &String::from_utf8_lossy(&request.subject),
             request: &String::from_utf8_lossy(&request.payload),
             response: &text,
@@ -204,7 +208,10 @@ impl ClusterApi {
                     if is_object { read(payload)? } else { StepDownRequest::default() };
                 let next =
                     request.placement.map(|wanted| self.successor(group, &wanted)).transpose()?;
-                group.step_down(next);
+                if let Some(transferred) = group.hand_over(next) {
+                    // This fails only if the leadership has ended anyway.
+                    let _ = transferred.await;
+                }
                 success()
             }
             Control::RemoveServer if group.status().changing.is_some() => {
@@ -226,7 +233,7 @@ impl ClusterApi {
             }
             Control::Rescue => self.rescue(group, payload),
             Control::Info => Err(errors::NOT_ENABLED_FOR_ACCOUNT),
-            Control::PurgeAccount(account) => self.purge_account(account),
+            Control::PurgeAccount(name) => account::purge(name, || self.propose_purge(name)),
         };
         answer.map(Some)
     }
@@ -272,20 +279,16 @@ impl ClusterApi {
             return Err(errors::BAD_REQUEST);
         }
         let request: RemoveRequest = read(payload)?;
-        let is_meant = |id: &PeerId| match request.peer_id.is_empty() {
+        let is_named = |id: &PeerId| match request.peer_id.is_empty() {
             true => self.node.peers().name(*id).is_some_and(|name| name == request.peer),
             false => id.to_string() == request.peer_id,
         };
-        let peer = group.peers().into_iter().find(is_meant);
+        let peer = group.peers().into_iter().find(is_named);
         peer.ok_or(errors::CLUSTER_SERVER_NOT_MEMBER)
     }
 
     /// Proposes deleting all streams and consumers of an account.
-    fn purge_account(&self, account: &str) -> Answer {
-        if account.contains(['/', '\\']) {
-            let text = "account name can not contain path separators";
-            return Err(errors::stream_general_error(text));
-        }
+    fn propose_purge(&self, account: &str) -> Result<(), ApiError> {
         self.meta.decide(|table| {
             let mut changes = Vec::new();
             for assigned in table.of_account(account) {
@@ -297,7 +300,6 @@ impl ClusterApi {
             let (log, count) = (&self.ctx.hub.log, table.of_account(account).count());
             log.info(format_args!("Purge request for account {account} (streams: {count})"));
             Ok(changes)
-        })?;
-        Ok(b"{\"initiated\":true}".to_vec())
+        })
     }
 }

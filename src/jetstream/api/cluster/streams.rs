@@ -1,16 +1,16 @@
-//! Creates, updates and deletes streams. The meta leader validates the request and proposes an
-//! assignment; the stream's leader responds once it is applied.
+//! The assignments that the meta leader proposes for requests about streams. The stream's leader
+//! responds once one is applied.
 
-use super::{ClusterApi, Decision};
-use crate::jetstream::api::{self, Call};
+use super::ClusterApi;
+use crate::jetstream::api::Call;
+use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::metadata;
 use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::jetstream::plan::offline::Offline;
-use crate::jetstream::plan::stream_config::{self, Creation, check_restore};
+use crate::jetstream::plan::stream_config::{self, Creation, Setting, check_restore};
 use crate::jetstream::plan::table::{Change, Table};
 use crate::jetstream::stream::JsAccount;
-use crate::model::{StreamConfig, StreamState, Time};
+use crate::model::{StreamConfig, StreamState};
 use std::sync::Arc;
 
 /// Attaches the request to an assignment, so that the stream's leader can respond.
@@ -23,14 +23,15 @@ fn with_request(call: &Call<'_>, assignment: StreamAssignment) -> Arc<StreamAssi
     })
 }
 
-/// `STREAM.CREATE.<stream>`.
-pub fn create(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let (config, pedantic) = api::streams::config(call)?;
-    if config.name != call.name(2) {
-        return Err(errors::STREAM_MISMATCH);
-    }
+/// Places a new stream, or repeats the assignment of an identical one.
+pub fn propose_create(
+    cluster: &ClusterApi,
+    call: &Call<'_>,
+    config: &StreamConfig,
+    pedantic: bool,
+) -> Answer {
     let (account, name, client) = (call.account, config.name.clone(), call.requester());
-    let created = Time::from_unix_ns(cluster.ctx.now_ns());
+    let created = cluster.creation_time();
     let read = |table: &Table| Ok(table.configs(&account.account.name));
     let check = |streams: &Vec<_>| {
         account.check_among(streams, pedantic, |setting| {
@@ -55,13 +56,13 @@ pub fn create(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
         };
         Ok(vec![Change::Stream(with_request(call, assignment))])
     })?;
-    Ok(None)
+    call.answer_later()
 }
 
-/// `STREAM.RESTORE.<stream>`: one server receives the archive and replicates its content.
-pub fn restore(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let (config, client) = (api::restore::requested(call)?, call.requester());
-    let (account, created) = (call.account, Time::from_unix_ns(cluster.ctx.now_ns()));
+/// Places a stream of which one server receives the archive and replicates its content.
+pub fn propose_restore(cluster: &ClusterApi, call: &Call<'_>, config: &StreamConfig) -> Answer {
+    let client = call.requester();
+    let (account, created) = (call.account, cluster.creation_time());
     let read = |table: &Table| Ok(table.configs(&account.account.name));
     let check = |streams: &Vec<_>| {
         account.check_among(streams, false, |setting| check_restore(config.clone(), setting))
@@ -77,15 +78,20 @@ pub fn restore(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
         let assignment = StreamAssignment { sync: cluster.node.inbox("SYNC"), restore, ..new };
         Ok(vec![Change::Stream(with_request(call, assignment))])
     })?;
-    Ok(None)
+    call.answer_later()
 }
 
-/// `STREAM.UPDATE.<stream>`.
-pub fn update(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let (config, pedantic) = api::streams::config(call)?;
-    let (account, name) = (call.account, call.name(2));
+/// Assigns the configuration that `check` returns, given the current one.
+pub fn propose_update(
+    cluster: &ClusterApi,
+    call: &Call<'_>,
+    name: &str,
+    pedantic: bool,
+    check: impl Fn(Result<Arc<StreamConfig>, ApiError>, &Setting<'_>) -> Result<StreamConfig, ApiError>,
+) -> Answer {
+    let account = call.account;
     let read = |table: &Table| {
-        let known = table.get(&account.account.name, &name).map(|known| &known.stream);
+        let known = table.get(&account.account.name, name).map(|known| &known.stream);
         let old = known.ok_or(errors::STREAM_NOT_FOUND).and_then(|stream| {
             if cluster.node.peers().all_offline(&stream.group.peers) {
                 return Err(errors::STREAM_OFFLINE);
@@ -98,22 +104,15 @@ pub fn update(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
         Ok((table.configs(&account.account.name), old))
     };
     let check = |(streams, old): &(Vec<_>, Result<Arc<StreamConfig>, ApiError>)| {
-        account.check_among(streams, pedantic, |setting| {
-            let mut config = stream_config::check(config.clone(), setting)?;
-            if config.name != name {
-                return Err(errors::STREAM_MISMATCH);
-            }
-            let old = old.clone()?;
-            metadata::set_stream_level(&mut config);
-            stream_config::check_scaling(&config, &old, setting)?;
-            stream_config::check_update(&old, config, setting)
-        })
+        account.check_among(streams, pedantic, |setting| check(old.clone(), setting))
     };
     cluster.meta.check_and_decide(read, check, |table, new| {
-        let known = table.get(&account.account.name, &name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let known = table.get(&account.account.name, name).ok_or(errors::STREAM_NOT_FOUND)?;
         let old = &known.stream.config;
         let consumers = known.consumers.iter().map(|(name, one)| (&**name, &*one.config));
         stream_config::check_consumers(old, &new, consumers)?;
+        let consumers = known.consumers.values().map(|one| &*one.config);
+        stream_config::check_consumer_tiers(&new, old, &account.limits.load(), consumers)?;
         let group =
             cluster.meta.planner().updated_group(table, &known.stream, &new, &call.requester())?;
         cluster.meta.planner().placer(table, |placer| placer.check_growth(&known.stream, &new))?;
@@ -124,29 +123,27 @@ pub fn update(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
         }
         Ok(vec![Change::StreamUpdate(with_request(call, assignment.with_config(new)))])
     })?;
-    Ok(None)
+    call.answer_later()
 }
 
-/// `STREAM.DELETE.<stream>`.
-pub fn delete(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    call.no_body()?;
-    let (account, name) = (&call.account.account.name, call.name(2));
+/// Removes a stream's assignment.
+pub fn propose_delete(cluster: &ClusterApi, call: &Call<'_>, name: &str) -> Answer {
+    let account = &call.account.account.name;
     cluster.meta.decide(|table| {
-        let known = table.get(account, &name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let known = table.get(account, name).ok_or(errors::STREAM_NOT_FOUND)?;
         Ok(vec![Change::StreamGone(with_request(call, StreamAssignment::clone(&known.stream)))])
     })?;
-    Ok(None)
+    call.answer_later()
 }
 
-/// `STREAM.CANCEL_MOVE.<stream>`.
-pub fn cancel_move(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
+/// Undoes a stream's pending move or scaling.
+pub fn propose_cancel_move(cluster: &ClusterApi, call: &Call<'_>, name: &str) -> Answer {
     cluster.meta.decide(|table| {
-        let known =
-            table.get(&call.account.account.name, &call.name(2)).ok_or(errors::STREAM_NOT_FOUND)?;
+        let known = table.get(&call.account.account.name, name).ok_or(errors::STREAM_NOT_FOUND)?;
         let assignment = cancelled(cluster, call.account, table, &known.stream)?;
         Ok(vec![Change::StreamUpdate(with_request(call, assignment))])
     })?;
-    Ok(None)
+    call.answer_later()
 }
 
 /// The assignment that undoes a stream's pending changes, if the account's limits allow that.
@@ -160,5 +157,10 @@ pub(super) fn cancelled(
     account.check_among(&table.configs(stream.account()), false, |setting| {
         stream_config::check_cancellation(&cancelled.config, &stream.config, setting)
     })?;
+    if let Some(known) = table.get(stream.account(), &stream.config.name) {
+        let (limits, all) =
+            (account.limits.load(), known.consumers.values().map(|one| &*one.config));
+        stream_config::check_consumer_tiers(&cancelled.config, &stream.config, &limits, all)?;
+    }
     Ok(cancelled)
 }

@@ -6,6 +6,7 @@
 
 use super::pending::{Entry, Held, NO_KEY};
 use super::{Core, Event, Outlet, Source, StopReason};
+use crate::base::limits::FREE_PENDING;
 use crate::broker::hash::Seed;
 use crate::jetstream::plan::extensions::KeyLimits;
 use crate::store::stream::StoreError;
@@ -263,7 +264,9 @@ impl Core {
             }
             self.keys.iter_mut().for_each(|keys| _ = keys.ready.remove(&seq));
         }
-        let is_full = self.pending.deferred() >= self.most_pending();
+        let deferred = self.pending.deferred();
+        let is_full =
+            deferred >= self.most_pending() || self.is_crowded && deferred >= FREE_PENDING;
         if is_full { Err(StopReason::AckPending) } else { Ok(false) }
     }
 

@@ -2,7 +2,7 @@
 
 use super::pending::Held;
 use super::{Core, Event, Outlet, Source, Token};
-use crate::jetstream::plan::extensions::LetterReasons;
+use crate::jetstream::plan::extensions::DeadLetterReasons;
 use crate::store::stream::{StoreError, StoredMessage};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ pub enum Reason {
 
 /// The letter of one message, until it is stored.
 #[derive(Debug)]
-pub struct Letter {
+pub struct DeadLetter {
     /// Why the message was given up.
     pub reason: Reason,
     /// How often it was delivered.
@@ -54,7 +54,7 @@ struct Attempt {
 
 /// The dead letters of a consumer, since this server began to lead it.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct LetterCounts {
+pub struct DeadLetterCounts {
     /// Letters that no stream has confirmed yet.
     pub pending: usize,
     /// Letters that a stream has confirmed.
@@ -68,9 +68,9 @@ pub struct LetterCounts {
 
 /// A consumer's dead letters.
 #[derive(Debug, Default)]
-pub struct Letters {
-    reasons: LetterReasons,
-    open: BTreeMap<u64, Letter>,
+pub struct DeadLetters {
+    reasons: DeadLetterReasons,
+    open: BTreeMap<u64, DeadLetter>,
     /// The open letters without an attempt.
     unsent: BTreeSet<u64>,
     attempts: Vec<Attempt>,
@@ -80,13 +80,13 @@ pub struct Letters {
     is_stale: bool,
     /// The letters are postponed until this time.
     not_before: i64,
-    counts: LetterCounts,
+    counts: DeadLetterCounts,
 }
 
-impl Letters {
+impl DeadLetters {
     fn add(&mut self, seq: u64, reason: Reason, deliveries: u64, text: &str) {
         let text = text[..text.floor_char_boundary(TEXT_MAX)].into();
-        self.open.insert(seq, Letter { reason, deliveries, text, replies: Vec::new() });
+        self.open.insert(seq, DeadLetter { reason, deliveries, text, replies: Vec::new() });
         self.unsent.insert(seq);
     }
 
@@ -164,7 +164,7 @@ impl Letters {
 
 impl Core {
     /// Applies the configured reasons. Letters whose reason is gone end at the next turn.
-    pub(super) fn configure_letters(&mut self, reasons: LetterReasons) {
+    pub(super) fn configure_letters(&mut self, reasons: DeadLetterReasons) {
         if reasons.any() || self.letters.is_some() {
             let letters = self.letters.get_or_insert_default();
             (letters.reasons, letters.is_stale) = (reasons, true);
@@ -177,9 +177,9 @@ impl Core {
     }
 
     /// The figures of its dead letters.
-    pub fn letter_counts(&self) -> Option<LetterCounts> {
+    pub fn letter_counts(&self) -> Option<DeadLetterCounts> {
         let letters = self.letters.as_ref()?;
-        Some(LetterCounts { pending: letters.open.len(), ..letters.counts.clone() })
+        Some(DeadLetterCounts { pending: letters.open.len(), ..letters.counts.clone() })
     }
 
     /// Opens the letter of a pending message that has used up its deliveries, if it gets one.
@@ -279,7 +279,7 @@ impl Core {
         let Some(letters) = &mut self.letters else { return };
         letters.is_stale = false;
         let reasons = letters.reasons;
-        let is_off = |letter: &Letter| match letter.reason {
+        let is_off = |letter: &DeadLetter| match letter.reason {
             Reason::MaxDeliver => !reasons.max_deliver,
             Reason::Term => !reasons.term,
         };

@@ -50,6 +50,7 @@ impl Core {
             rest: StopReason::Idle,
             changed: false,
             reports_done: false,
+            is_crowded: false,
             done: Vec::new(),
             updates: None,
             config,
@@ -59,8 +60,8 @@ impl Core {
     }
 
     /// Sets whether finished messages are reported to the stream, for its retention.
-    pub fn report_done(&mut self, tells: bool) {
-        self.reports_done = tells;
+    pub fn report_done(&mut self, enabled: bool) {
+        self.reports_done = enabled;
     }
 
     /// Sets the start position from the deliver policy.

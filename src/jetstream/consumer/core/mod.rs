@@ -39,13 +39,14 @@ mod status;
 mod unsaved;
 
 pub use acks::{Token, nak_delay};
-pub use letters::{LETTER_PREFIX, Letter, LetterCounts, Reason};
+pub use letters::{DeadLetter, DeadLetterCounts, LETTER_PREFIX, Reason};
 pub use life::Inactivity;
 pub use pending::Held;
 pub use requests::Request;
 pub use unsaved::Unsaved;
 
 use crate::base::lazy_box::LazyBox;
+use crate::base::limits::{FREE_PENDING, PENDING_COST};
 use crate::ds::generic_sublist::SimpleSublist;
 use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions};
 use crate::jetstream::stream::removals::Removals;
@@ -55,7 +56,7 @@ use crate::wire::{headers, subject};
 use groups::Pin;
 use keys::Keys;
 use lag::Lag;
-use letters::Letters;
+use letters::DeadLetters;
 use pace::Pace;
 use pending::{Entry, Pending};
 use push::Push;
@@ -102,7 +103,7 @@ pub trait Outlet {
         self.message(to, b"", reply, headers, payload);
     }
     /// Publishes the dead letter of a message. Its reply subject ends with `token`.
-    fn letter(&mut self, message: &StoredMessage, letter: &Letter, token: &str);
+    fn letter(&mut self, message: &StoredMessage, letter: &DeadLetter, token: &str);
     /// Whether this subject has subscribers.
     fn wants(&mut self, subject: &[u8]) -> Interest;
     /// Whether this subject has subscribers, however far behind they are.
@@ -270,7 +271,7 @@ pub struct Core {
     pin: Option<Box<Pin>>,
     push: Option<Box<Push>>,
     pace: Option<Box<Pace>>,
-    letters: Option<Box<Letters>>,
+    letters: Option<Box<DeadLetters>>,
     keys: Option<Box<Keys>>,
     /// The inactivity threshold in nanoseconds; 0 means none.
     threshold: i64,
@@ -283,6 +284,8 @@ pub struct Core {
     changed: bool,
     /// The stream's retention depends on which messages are finished.
     reports_done: bool,
+    /// The account has no memory for more than [`FREE_PENDING`] messages.
+    is_crowded: bool,
     done: Vec<u64>,
     /// Changes to replicate; `None` without replicas.
     // The box keeps idle consumers in a smaller size class.
@@ -332,8 +335,8 @@ impl Core {
     }
 
     /// Sets whether changes are collected for the replicas.
-    pub fn set_collects_updates(&mut self, tells: bool) {
-        self.updates = tells.then(Box::default);
+    pub fn set_collects_updates(&mut self, enabled: bool) {
+        self.updates = enabled.then(Box::default);
     }
 
     /// The reply subjects of the pull requests that wait.
@@ -378,6 +381,16 @@ impl Core {
     /// deliveries.
     pub fn is_at_max_ack_pending(&self) -> bool {
         self.rest == StopReason::AckPending
+    }
+
+    /// What the pending messages count against the account, bytes.
+    pub fn pending_memory(&self) -> usize {
+        self.pending.len().saturating_sub(FREE_PENDING) * PENDING_COST
+    }
+
+    /// Sets whether the account has used up its memory for pending messages.
+    pub fn set_crowded(&mut self, is_crowded: bool) {
+        self.is_crowded = is_crowded;
     }
 
     /// Whether the consumer is paused.
@@ -449,6 +462,12 @@ impl Core {
         let most = usize::try_from(self.config.max_ack_pending).unwrap_or(usize::MAX);
         let acks = self.config.ack_policy != AckPolicy::None;
         if acks && most > 0 && self.pending.delivered() >= most {
+            return Some(StopReason::AckPending);
+        }
+        if self.is_crowded && self.pending.delivered() >= FREE_PENDING {
+            if self.config.ack_policy == AckPolicy::FlowControl {
+                self.ask(out);
+            }
             return Some(StopReason::AckPending);
         }
         if self.pending.deferred() > 0 {

@@ -40,7 +40,7 @@ impl Outlet for Clients {
         }
     }
 
-    fn letter(&mut self, _: &StoredMessage, letter: &Letter, _: &str) {
+    fn letter(&mut self, _: &StoredMessage, letter: &DeadLetter, _: &str) {
         panic!("{letter:?} of a consumer without dead letters");
     }
 

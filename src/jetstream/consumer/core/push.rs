@@ -30,11 +30,11 @@ struct Window {
     /// Bytes that were sent.
     sent: u64,
     /// The outstanding flow control request.
-    asked: Option<Asked>,
+    asked: Option<FlowControlRequest>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct FlowControlRequest {
     reply: Box<[u8]>,
     /// Bytes that the reply confirms.
     bytes: u64,
@@ -134,7 +134,7 @@ impl Core {
     }
 
     /// Sends a flow control request.
-    fn ask(&mut self, out: &mut dyn Outlet) {
+    pub(super) fn ask(&mut self, out: &mut dyn Outlet) {
         let Some(window) = self.push.as_mut().and_then(|push| push.window.as_mut()) else { return };
         if window.asked.is_some() {
             return;
@@ -143,7 +143,7 @@ impl Core {
         reply.extend_from_slice(&out.unique().as_bytes()[..4]);
         let to = self.config.deliver_subject.as_bytes();
         out.send(to, &reply, b"NATS/1.0 100 FlowControl Request\r\n\r\n", b"");
-        window.asked = Some(Asked { reply: reply.into(), bytes: window.sent });
+        window.asked = Some(FlowControlRequest { reply: reply.into(), bytes: window.sent });
     }
 
     /// Handles a flow control reply. Returns whether it answers the latest request.

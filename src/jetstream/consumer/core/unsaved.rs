@@ -23,10 +23,10 @@ pub enum Unsaved {
 
 /// The sequences whose entries have changed. By default they are unknown, and nothing is noted.
 #[derive(Debug, Default)]
-pub struct Touched(Option<Box<Noted>>);
+pub struct Touched(Option<Box<TouchedSeqs>>);
 
 #[derive(Debug)]
-struct Noted {
+struct TouchedSeqs {
     seqs: Vec<u64>,
     /// At this length the list is given up.
     room: usize,
@@ -43,7 +43,7 @@ impl Touched {
 
     /// Takes the sequences, if they are known, and begins a new list.
     fn restart(&mut self, room: usize) -> Option<Vec<u64>> {
-        self.0.replace(Box::new(Noted { seqs: Vec::new(), room })).map(|old| old.seqs)
+        self.0.replace(Box::new(TouchedSeqs { seqs: Vec::new(), room })).map(|old| old.seqs)
     }
 }
 

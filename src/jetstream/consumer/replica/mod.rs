@@ -7,11 +7,15 @@
 //! | `owner.rs` | handling the group's events |
 //! | `roles.rs` | starting and stopping delivery |
 //! | `proposals.rs` | the leader's proposals |
+//! | `drain.rs` | answering clients before a planned hand-over |
+//! | `ack_relay.rs` | passing acks on to the next leader |
 //! | `recovered.rs` | going back if the stream has lost delivered messages |
 //! | `entries.rs` | log entries, in upstream's encoding |
 //!
 //! An R1 consumer has no Raft group and is always its own leader.
 
+mod ack_relay;
+mod drain;
 mod entries;
 mod owner;
 mod proposals;
@@ -23,7 +27,7 @@ pub(super) use proposals::Proposals;
 use super::core::Update;
 use super::{Consumer, keep};
 use crate::base::json;
-use crate::base::lock::{Mutex, Rank};
+use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Hears, Posts, Service, Subscription, service};
 use crate::jetstream::common::questions::Question;
@@ -33,7 +37,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::group::{
-    Group, GroupSetup, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
+    Group, GroupSetup, Halt, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
 };
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup};
 use crate::jetstream::stream::{JsAccount, STREAM_IDENTITY, Stream};
@@ -180,6 +184,7 @@ impl Consumer {
                 *replica.info_sub.lock() = Some(sub);
             }
         }
+        replica.lifecycle.attach(&replica);
         self.replica.store(Some(replica.clone()));
         let _leading = replica.leading.lock();
         replica.begin(self, is_new)
@@ -206,6 +211,11 @@ impl Replica {
     /// Whether this server is the consumer's leader.
     pub fn leads(&self) -> bool {
         self.lifecycle.leads()
+    }
+
+    /// Its state and group.
+    pub fn lifecycle(&self) -> &ReplicaLifecycle {
+        &self.lifecycle
     }
 
     /// The state of this replica.
@@ -249,8 +259,10 @@ impl Replica {
         let setup = GroupSetup::of(group, storage, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&self.node().ok_or(LogError::NoPeers)?, setup, owner)?;
-        let log_end = group.status().last;
-        self.committed.lock().recovered.set_log_end(log_end);
+        if !is_new {
+            let (status, seq) = (group.status(), self.delivered_seq());
+            self.committed.lock().recovered.set_log(&status, seq);
+        }
         self.lifecycle.join(&group);
         group.begin();
         Ok(())
@@ -330,6 +342,10 @@ impl Replica {
                 return;
             }
         };
+        if self.subs.lock().iter().any(|sub| sub.is_withdrawn()) {
+            // The group has ended in the middle of a hand-over.
+            self.unlisten(&consumer);
+        }
         if self.subs.lock().is_empty() {
             *self.subs.lock() = self.listen(&account, &stream.name, &consumer.name);
         }
@@ -368,6 +384,11 @@ impl Replica {
                 consumer.publish_initial_pause();
             }
         }
+    }
+
+    /// Holds back changes of the leader, which read the configuration. Blocks.
+    pub(super) fn hold_role(&self) -> Guard<'_, ()> {
+        self.leading.lock()
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
@@ -412,6 +433,7 @@ impl Replica {
         let before = self.assignment.swap(assignment.clone());
         let other_group = before.group.name != assignment.group.name;
         if !other_group && self.lifecycle.is_replicated() == assignment.group.is_replicated() {
+            self.group().inspect(|group| group.set_assigned(assignment.group.staying()));
             return Ok(());
         }
         // A leader keeps delivering, unreplicated until its new group elects it.
@@ -478,5 +500,13 @@ impl Service for Replica {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
             account.questions.take(move |question| replica.answer_info_request(question, to));
         }
+    }
+}
+
+impl Halt for Replica {
+    fn halt(self: Arc<Self>) {
+        let Some(consumer) = self.consumer.upgrade() else { return };
+        consumer.stop_delivering();
+        self.unlisten(&consumer);
     }
 }

@@ -6,7 +6,7 @@ use super::{Replica, Update};
 use crate::broker::Posts;
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::{self, PeerInfo};
-use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
+use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::raft::core::Snapshot;
@@ -17,6 +17,10 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a new consumer waits for its stream's leader. Clients give up after five seconds.
+const STREAM_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The committed state of a consumer.
 #[derive(Debug)]
@@ -196,6 +200,10 @@ impl Replica {
         if !stream.leads() {
             stream.replica().inspect(|replica| replica.remove_leftovers_soon());
         } else if stream.config().retention != RetentionPolicy::Limits {
+            if self.committed.lock().recovered_seq(&config).is_some() {
+                // An ack from before a power cut must not remove the new message of its sequence.
+                done.retain(|seq| !consumer.mistakes_for_delivered(*seq));
+            }
             posts.later(Arc::new(retention::Done::new(&stream, consumer, done)));
         }
         ApplyResult::Done
@@ -216,13 +224,15 @@ impl Replica {
             let mut committed = self.committed.lock();
             // A log snapshot applies even if it is behind, as after a reset. A snapshot inside an
             // entry (it names no peers) may be older than the entries before it.
-            let is_behind =
-                state.delivered.consumer_seq < committed.core.state().delivered.consumer_seq;
+            let before = committed.core.state().delivered;
+            let is_behind = state.delivered.consumer_seq < before.consumer_seq;
             if !is_behind || !snapshot.peers.peers.is_empty() {
                 committed.replace(state);
             }
-            let seq = committed.core.state().delivered.stream_seq;
-            committed.recovered.replaced((snapshot.term, snapshot.index), seq);
+            let after = committed.core.state().delivered;
+            if after != before {
+                committed.recovered.replaced((snapshot.term, snapshot.index), after.stream_seq);
+            }
             committed.is_in_log = true;
             committed.requests.clear();
         }
@@ -230,8 +240,28 @@ impl Replica {
         ApplyResult::Done
     }
 
+    /// Delays the confirmation of a new consumer until the leader of its interest stream runs it,
+    /// too. That leader would drop the next message as unwanted.
+    async fn await_stream_leader(&self, consumer: &Consumer, group: &Group) {
+        let is_unaware = || {
+            let stream = consumer.stream.upgrade()?;
+            (stream.config().retention == RetentionPolicy::Interest).then_some(())?;
+            let leader = stream.group()?.leader().filter(|it| group.peers().contains(it))?;
+            let is_offline = self.node()?.peers().all_offline([&leader.to_string()]);
+            Some(!is_offline && group.responsive_peers(&[leader]).is_empty())
+        };
+        if !group.is_new || self.deferred_responses.lock().is_empty() {
+            return;
+        }
+        let clock = consumer.ctx.hub.env.clock();
+        let began = clock.now();
+        while is_unaware() == Some(true) && clock.now().since(began) < STREAM_LEADER_TIMEOUT {
+            clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
+        }
+    }
+
     /// Handles an event that may block.
-    fn handle(self: &Arc<Self>, consumer: &Consumer, group: &Arc<Group>, event: &Event) {
+    fn handle(self: &Arc<Self>, consumer: &Arc<Consumer>, group: &Arc<Group>, event: &Event) {
         let _leading = self.leading.lock();
         match *event {
             _ if !self.lifecycle.has(group) => {}
@@ -241,8 +271,11 @@ impl Replica {
                 if leader == Some(consumer.ctx.peer_id()) && !self.leads() => {}
             Event::Leader { leader, .. } => {
                 if leader.is_some() {
-                    // The new leader responds to these requests.
-                    self.deferred_responses.lock().clear();
+                    // The new leader responds to these requests, unless it saw them before a
+                    // hand-over. A source's request needs the leader, and is repeated.
+                    let mut deferred = std::mem::take(&mut *self.deferred_responses.lock());
+                    deferred.retain(|it| group.ceded_term().is_some() && !it.config.sourcing);
+                    deferred.iter().for_each(|assignment| consumer.respond_to(assignment));
                 } else if self.leads() && !group.status().has_quorum {
                     consumer.report_quorum_lost();
                 }
@@ -267,10 +300,17 @@ impl Owner for Replica {
         match event {
             Event::Committed(entries) => self.apply(&consumer, &entries, posts),
             Event::Restore(snapshot) => self.restore(&consumer, &snapshot),
-            Event::LeaderAt(_) => ApplyResult::Done,
+            Event::LeaderAt(index) => {
+                let has_elected = group.elected_term().is_some();
+                self.committed.lock().recovered.note_leader_at(index, has_elected);
+                ApplyResult::Done
+            }
             event => {
                 let own = group.clone();
                 group.finish_in_task(async move {
+                    if matches!(event, Event::Leader { leading: true, .. }) {
+                        self.await_stream_leader(&consumer, &own).await;
+                    }
                     self.handle(&consumer, &own, &event);
                     ApplyResult::Done
                 })
@@ -290,6 +330,15 @@ impl Owner for Replica {
 
     fn save(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    fn drain<'a>(&'a self, hand_over: &'a HandOver) -> Drain<'a> {
+        Box::pin(async { _ = self.drain_requests(hand_over).await })
+    }
+
+    fn log_memory(&self) -> Option<LogMemory> {
+        let account = self.consumer.upgrade()?.stream.upgrade()?.account.upgrade()?;
+        LogMemory::of(&account)
     }
 
     fn log_max(&self) -> (u64, u64) {

@@ -123,6 +123,18 @@ impl Proposals {
 }
 
 impl Consumer {
+    /// Proposes all waiting pull requests. A follower that began with a snapshot lacks the older ones.
+    pub(super) fn propose_requests_again(&self) {
+        self.publish(|posts| {
+            let state = self.state.lock();
+            let waiting = state.core.waiting_replies();
+            let entries: Vec<_> = waiting.map(|it| entries::encode_request(it, true)).collect();
+            if let Some(proposals) = &state.proposals {
+                proposals.propose(&entries, posts);
+            }
+        });
+    }
+
     /// Proposes what has changed. Holds back what was posted since `mark` until that is committed;
     /// always if it `confirms` acks.
     pub(in crate::jetstream::consumer) fn replicate(

@@ -3,6 +3,7 @@
 
 use crate::broker::Posts;
 use crate::jetstream::consumer::{Consumer, State};
+use crate::jetstream::group::Status;
 use crate::jetstream::stream::Stream;
 use crate::model::{ConsumerConfig, DeliverPolicy, SequencePair};
 
@@ -11,18 +12,30 @@ use crate::model::{ConsumerConfig, DeliverPolicy, SequencePair};
 pub(super) struct Recovered {
     /// The term and index at which the log ended when it was opened.
     log_end: (u64, u64),
+    /// The member's term at that time, if the log may have lost its end. The first leader takes it.
+    doubtful_term: Option<u64>,
     /// The last delivered stream sequence; `None` once the group has moved on.
     seq: Option<u64>,
 }
 
 impl Recovered {
     pub fn new(seq: u64) -> Self {
-        Self { log_end: (0, 0), seq: Some(seq) }
+        Self { seq: Some(seq), ..Self::default() }
     }
 
-    /// Counts the entries up to this term and index as recovered.
-    pub fn set_log_end(&mut self, log_end: (u64, u64)) {
-        self.log_end = log_end;
+    /// Counts the entries of a log that was just opened as recovered. They continue from `seq`.
+    pub fn set_log(&mut self, status: &Status, seq: u64) {
+        self.seq = self.seq.or((status.last.1 > 0).then_some(seq));
+        self.log_end = status.last;
+        self.doubtful_term = status.is_doubtful.then_some(status.term);
+    }
+
+    /// Notes where a leader's log ends. One that this member has elected after a power cut may have
+    /// kept more of the old entries.
+    pub fn note_leader_at(&mut self, index: u64, has_elected: bool) {
+        if let Some(term) = self.doubtful_term.take().filter(|_| has_elected) {
+            self.log_end = (term, index.max(self.log_end.1));
+        }
     }
 
     fn is_old(&self, (term, index): (u64, u64)) -> bool {
@@ -61,8 +74,13 @@ impl Consumer {
     ) {
         let delivered = state.core.positions().0.stream_seq;
         if state.recovered_seq != Some(delivered) {
-            state.recovered_seq = None;
-            return;
+            // It has delivered further old messages, which the stream may yet drop for its leader's
+            // new ones. Any other move is a client's reset.
+            let has_advanced = state.core.positions().0.consumer_seq > 0;
+            state.recovered_seq = has_advanced.then_some(delivered);
+            if !has_advanced {
+                return;
+            }
         }
         let Some(first) = stream.first_new_seq(stream.lock().store.get_mut()) else { return };
         state.recovered_seq = None;

@@ -80,6 +80,7 @@ impl Consumer {
     pub(super) fn stop_delivering(&self) {
         let mut state = self.state.lock();
         (state.is_follower, state.proposals, state.listeners) = (true, None, None);
+        state.pending_held = None;
         state.letter_inbox = None;
         state.requests.clear();
         state.core.forget_requests();

@@ -13,21 +13,21 @@ const PER_SUBJECT: &str = "max_ack_pending_per_subject";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerExtensions {
     /// Which messages get a dead letter.
-    pub dead_letter: LetterReasons,
+    pub dead_letter: DeadLetterReasons,
     /// The limits of unacknowledged messages per key.
     pub key_limits: KeyLimits,
 }
 
 /// The reasons for which a consumer sends dead letters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LetterReasons {
+pub struct DeadLetterReasons {
     /// A message has used up its deliveries.
     pub max_deliver: bool,
     /// A client has terminated a message.
     pub term: bool,
 }
 
-impl LetterReasons {
+impl DeadLetterReasons {
     fn parse(value: &str, config: &ConsumerConfig) -> Result<Self, &'static str> {
         let mut reasons = Self::default();
         for reason in value.split(',') {
@@ -61,7 +61,7 @@ impl Extensions for ConsumerExtensions {
         match key {
             DEAD_LETTER => {
                 self.dead_letter =
-                    LetterReasons::parse(value, config).map_err(errors::consumer_create)?;
+                    DeadLetterReasons::parse(value, config).map_err(errors::consumer_create)?;
             }
             PER_SUBJECT => self.key_limits = KeyLimits::parse(value, config)?,
             _ => return Err(errors::consumer_create(unknown("consumer", Self::NAMES))),

@@ -7,7 +7,7 @@ mod consumer;
 mod key_limits;
 mod stream;
 
-pub use consumer::{ConsumerExtensions, LetterReasons};
+pub use consumer::{ConsumerExtensions, DeadLetterReasons};
 pub use key_limits::{KeyLimit, KeyLimits};
 pub use stream::StreamExtensions;
 

@@ -3,10 +3,13 @@
 use super::{Setting, invalid};
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::assignment::consumer_replicas;
+use crate::jetstream::plan::consumer_config::is_counted;
 use crate::jetstream::reservations::Capacity;
 use crate::jetstream::usage::tier_of;
-use crate::model::{StorageType, StreamConfig};
+use crate::model::{ConsumerConfig, StorageType, StreamConfig};
 use crate::store::stream::seq_max;
+use std::collections::BTreeMap;
 
 /// Checks that a store can begin at `first_seq`, as that of each new replica does.
 pub(super) fn check_first_seq(config: &StreamConfig) -> Result<(), ApiError> {
@@ -120,6 +123,34 @@ pub fn check_cancellation(
         check_max_bytes(config, setting.account)?;
         check_streams(config, setting)?;
         check_capacity(config, Some(old), setting)?;
+    }
+    Ok(())
+}
+
+/// Checks the tiers that a stream's consumers enter when its replicas or its retention change.
+///
+/// # Errors
+/// If such a tier would exceed its `max_consumers`.
+pub fn check_consumer_tiers<'a>(
+    config: &StreamConfig,
+    old: &StreamConfig,
+    account: &AccountJetStream,
+    consumers: impl Iterator<Item = &'a ConsumerConfig>,
+) -> Result<(), ApiError> {
+    if account.tiers.is_empty() {
+        return Ok(());
+    }
+    // By tier: its consumers before and after the change.
+    let mut counts = BTreeMap::<usize, (i64, i64)>::new();
+    for consumer in consumers.filter(|consumer| is_counted(consumer)) {
+        counts.entry(consumer_replicas(consumer, old)).or_default().0 += 1;
+        counts.entry(consumer_replicas(consumer, config)).or_default().1 += 1;
+    }
+    for (tier, (before, after)) in counts {
+        let max = account.tier(tier as i64).map_or(0, |limits| limits.max_consumers);
+        if max > 0 && after > max.max(before) {
+            return Err(errors::MAXIMUM_CONSUMERS_LIMIT);
+        }
     }
     Ok(())
 }

@@ -26,7 +26,9 @@ mod tests;
 mod update;
 
 pub use defaults::{DESCRIPTION_LEN_MAX, NAME_LEN_MAX};
-pub use limits::{check_cancellation, check_capacity, check_scaling, check_streams};
+pub use limits::{
+    check_cancellation, check_capacity, check_consumer_tiers, check_scaling, check_streams,
+};
 pub use new::{Creation, check_create, check_new, check_restore};
 pub use recovered::repair;
 pub use subjects::check_overlap;

@@ -213,10 +213,7 @@ impl Turn<'_> {
                 return Err(errors::atomic_publish_unsupported_header_batch(header));
             }
             let checked = self.check_staged(&message, &directives, &mut staged);
-            let checked = checked.map_err(|refusal| match refusal {
-                Refusal::Duplicate(_) => errors::ATOMIC_PUBLISH_CONTAINS_DUPLICATE_MESSAGE,
-                Refusal::Error(error) => error,
-            })?;
+            let checked = checked.map_err(Refusal::into_error)?;
             // A counter's value or a transform can make a message far larger than it came.
             let added = checked.bytes().saturating_sub(message.len());
             if added > 0 {

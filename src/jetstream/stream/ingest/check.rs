@@ -18,12 +18,26 @@ use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 /// Why a message is not stored.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum Refusal {
     /// The message is already stored with this sequence.
     Duplicate(u64),
-    /// The message is invalid, or the stream is full.
+    /// The message exceeds a limit of the store.
+    Store(StoreError),
+    /// The message is invalid, or exceeds another limit.
     Error(ApiError),
+}
+
+impl Refusal {
+    /// The error for the publisher. A duplicate is one only in an atomic batch.
+    #[cold]
+    pub fn into_error(self) -> ApiError {
+        match self {
+            Self::Duplicate(_) => errors::ATOMIC_PUBLISH_CONTAINS_DUPLICATE_MESSAGE,
+            Self::Store(error) => errors::stream_store_failed(error),
+            Self::Error(error) => error,
+        }
+    }
 }
 
 impl From<ApiError> for Refusal {
@@ -171,7 +185,11 @@ impl Turn<'_> {
         self.check_proposable(&checked)?;
         self.check_seq_left(0)?;
         self.check_fits(&checked, 0)?;
-        self.store.admit(&checked.new_message()).map_err(errors::stream_store_failed)?;
+        // A marker takes the place of its subject's last message.
+        if origin != Origin::Marker {
+            self.check_subject_room(&checked.subject)?;
+        }
+        self.store.admit(&checked.new_message()).map_err(Refusal::Store)?;
         Ok(checked)
     }
 
@@ -231,17 +249,19 @@ impl Turn<'_> {
     }
 
     pub(super) fn check_last(&mut self, subject: &[u8], expected: u64) -> Result<(), ApiError> {
+        let found = self.unexpected_last(subject, expected);
+        found.map_or(Ok(()), |found| Err(errors::stream_wrong_last_sequence(found)))
+    }
+
+    /// The last sequence of a subject, unless it is `expected`; 0 if there is none to be read.
+    pub(super) fn unexpected_last(&mut self, subject: &[u8], expected: u64) -> Option<u64> {
         if bounds::is_long_pattern(subject) {
-            return Err(errors::stream_wrong_last_sequence(0));
+            return Some(0);
         }
-        let found = match self.store.load_last(Filter::of(subject), &mut self.ingest.found) {
-            Ok(()) => self.ingest.found.seq,
-            Err(StoreError::NotFound) if expected == 0 => return Ok(()),
-            Err(_) => return Err(errors::stream_wrong_last_sequence(0)),
-        };
-        match found == expected {
-            true => Ok(()),
-            false => Err(errors::stream_wrong_last_sequence(found)),
+        match self.store.load_last(Filter::of(subject), &mut self.ingest.found) {
+            Ok(()) => Some(self.ingest.found.seq).filter(|found| *found != expected),
+            Err(StoreError::NotFound) if expected == 0 => None,
+            Err(_) => Some(0),
         }
     }
 
@@ -349,7 +369,7 @@ impl Turn<'_> {
 
     /// Refuses a message that alone exceeds the stream's limits. Returns its stored size.
     /// `staged` counts the bytes of its batch's earlier messages, which are not stored yet.
-    pub(super) fn check_fits(&self, checked: &Checked<'_>, staged: u64) -> Result<u64, ApiError> {
+    pub(super) fn check_fits(&self, checked: &Checked<'_>, staged: u64) -> Result<u64, Refusal> {
         let (size, kind) = (self.store.size_of(&checked.new_message()), self.store.kind());
         if !checked.id.is_empty() {
             self.check_id_room()?;
@@ -362,9 +382,9 @@ impl Turn<'_> {
         let too_large = match max {
             Some(max) if size > max => StoreError::MaxBytes,
             _ if is_long && kind == StorageType::File => StoreError::TooLarge,
-            _ => return self.check_capacity(staged, size).map(|()| size),
+            _ => return Ok(self.check_capacity(staged, size).map(|()| size)?),
         };
-        Err(errors::stream_store_failed(too_large))
+        Err(Refusal::Store(too_large))
     }
 
     /// Checks that the account may remember another message id. Ids outlast their messages, so no
@@ -378,6 +398,18 @@ impl Turn<'_> {
             true => Err(errors::stream_store_failed(
                 "message ids exceed the account's storage limit, shorten the duplicate window",
             )),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that the subject has messages already, or that the account has memory for another.
+    pub(super) fn check_subject_room(&self, subject: &[u8]) -> Result<(), ApiError> {
+        match self.refuses_subjects
+            && self.store.subjects_totals(Filter::Literal(subject)).is_empty()
+        {
+            true => {
+                Err(errors::stream_store_failed("subjects exceed the account's storage limits"))
+            }
             false => Ok(()),
         }
     }

@@ -39,6 +39,11 @@ pub enum Applied {
         /// How many entries before it are applied.
         done: usize,
     },
+    /// The next entry is the first new one, and the store has messages that no earlier one has.
+    Unlogged {
+        /// How many entries are applied.
+        done: usize,
+    },
     /// The others need a later turn with [`Pace::Patient`].
     Slow {
         /// How many entries are applied.
@@ -346,10 +351,13 @@ impl Turn<'_> {
         // If the log has passed this sequence, it was purged or the entry is a repeat.
         let position = self.ingest.pipeline.as_ref().and_then(|pipeline| pipeline.position);
         let found = &mut self.ingest.found;
-        if position >= Some(seq)
-            || self.store.load(seq, found).is_err()
-            || found.time_ns == message.time_ns
-        {
+        let is_known = position >= Some(seq)
+            || match self.store.load(seq, found) {
+                Ok(()) => found.time_ns == message.time_ns,
+                // A message that was removed leaves nothing to compare.
+                Err(_) => !self.stream.is_reusing(seq),
+            };
+        if is_known {
             return Ok(());
         }
         let (account_name, name) = (&self.account.account.name, &self.stream.name);

@@ -66,7 +66,7 @@ pub struct Batch {
     /// The stream sequence of that message.
     stream_seq: u64,
     /// Sequence that was acknowledged last.
-    told: u64,
+    acked: u64,
     /// Messages between two acknowledgements.
     every: u16,
     /// The client's upper limit for `every`.
@@ -214,7 +214,7 @@ impl Turn<'_> {
             _slot: slot,
             last: 0,
             stream_seq: 0,
-            told: 0,
+            acked: 0,
             every,
             every_max: position.flow,
             gaps: position.gaps,
@@ -250,7 +250,7 @@ impl Turn<'_> {
             if !self.ingest.fast.0.contains_key(&position.id)
                 && let Ok(batch) = self.open_fast(&position)
             {
-                (batch.last, batch.told) = (position.seq, position.seq);
+                (batch.last, batch.acked) = (position.seq, position.seq);
                 (batch.stream_seq, batch.ends_ns) = (last.stream_seq, ends_ns);
                 let msgs = batch.every;
                 self.send_reply(&last.reply, &Flow::Ack { seq: position.seq, msgs });
@@ -308,7 +308,8 @@ impl Turn<'_> {
                     return false;
                 }
             }
-            Err(Refusal::Error(error)) => {
+            Err(refusal) => {
+                let error = refusal.into_error();
                 if !batch.gaps && position.seq == 1 {
                     self.refuse(reply, &error);
                     return false;
@@ -339,7 +340,7 @@ impl Turn<'_> {
                 return true;
             }
         }
-        self.send_reply(reply, &Flow::Ack { seq: batch.told, msgs: batch.every });
+        self.send_reply(reply, &Flow::Ack { seq: batch.acked, msgs: batch.every });
         true
     }
 
@@ -353,11 +354,11 @@ impl Turn<'_> {
     /// batches converge on equal shares.
     fn send_flow_ack(&mut self, batch: &mut Batch, reply: &[u8]) -> bool {
         let every = u64::from(batch.every);
-        let steps = (batch.last - batch.told) / every;
+        let steps = (batch.last - batch.acked) / every;
         if steps == 0 {
             return false;
         }
-        batch.told += steps * every;
+        batch.acked += steps * every;
         // The current batch is not in the table.
         let open = u16::try_from(self.ingest.fast.0.len() + 1).unwrap_or(u16::MAX);
         let share = (FLOW_MAX / open).clamp(1, batch.every_max);
@@ -365,7 +366,7 @@ impl Turn<'_> {
             every if every < share => every.saturating_mul(2).min(share),
             every => (every / 2).max(share),
         };
-        self.send_reply(reply, &Flow::Ack { seq: batch.told, msgs: batch.every });
+        self.send_reply(reply, &Flow::Ack { seq: batch.acked, msgs: batch.every });
         true
     }
 

@@ -46,6 +46,13 @@ impl Stream {
         position.unwrap_or_else(|| state.store.get().last_seq())
     }
 
+    /// Whether the applied entries reach the store's last message.
+    pub(in crate::jetstream::stream) fn is_all_logged(&self) -> bool {
+        let state = self.lock();
+        let position = state.ingest.pipeline.as_ref().and_then(|pipeline| pipeline.position);
+        position >= Some(state.store.get().last_seq())
+    }
+
     /// Removes the messages that a snapshot does not have, and applies the log from there on.
     pub(in crate::jetstream::stream) fn follow_state(self: &Arc<Self>, state: &EncodedStreamState) {
         self.write(|turn| {

@@ -145,6 +145,8 @@ struct Waiting {
     buffered: Queued,
     /// A thread is ingesting.
     is_busy: bool,
+    /// Too much output of the stream waits for a sync.
+    is_refusing: bool,
 }
 
 impl Default for Inbox {
@@ -162,6 +164,9 @@ impl Inbox {
         clock: &Clock,
     ) -> OfferResult {
         let mut waiting = self.0.lock();
+        if waiting.is_refusing {
+            return OfferResult::Full(0);
+        }
         if !waiting.is_busy {
             waiting.is_busy = true;
             return OfferResult::Begin;
@@ -181,6 +186,16 @@ impl Inbox {
         let mut waiting = self.0.lock();
         waiting.is_busy = !waiting.buffered.is_empty();
         waiting.is_busy.then(|| std::mem::take(&mut waiting.buffered))
+    }
+
+    /// Sets whether all offers find the inbox full.
+    pub fn set_refusing(&self, is_refusing: bool) {
+        self.0.lock().is_refusing = is_refusing;
+    }
+
+    /// Whether a thread is ingesting.
+    pub fn is_busy(&self) -> bool {
+        self.0.lock().is_busy
     }
 
     /// The number of queued messages.

@@ -59,13 +59,14 @@ pub use syncing::{Syncer, delivered};
 use super::readers::Readers;
 use super::removals::Removals;
 use super::{JsAccount, State, Store, Stream};
-use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES};
+use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES, RESERVED_SUBJECT_BYTES};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service};
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::group;
 use crate::jetstream::held::Held;
-use crate::model::StreamConfig;
+use crate::model::{StorageType, StreamConfig};
 use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
 use crate::wire::mqtt::domain::{self, Intake};
 use answers::AckFields;
@@ -125,6 +126,9 @@ pub struct IngestState {
     ids: Ids,
     /// What the ids count against the account.
     ids_held: Held,
+    /// The same for the store's subjects, and for the messages in flight.
+    subjects_held: Held,
+    proposed_held: Held,
     /// Id of the last message; empty if it had none.
     last_id: Vec<u8>,
     atomic: atomic::Batches,
@@ -157,6 +161,10 @@ struct Turn<'a> {
     /// The account's free bytes and the stream's size at the start of the turn.
     room: u64,
     bytes_before: u64,
+    /// What the account's other streams had in flight then.
+    proposed_by_others: u64,
+    /// The account had no memory for further subjects then.
+    refuses_subjects: bool,
     /// The turn has changed the store.
     is_changed: bool,
     wants_sync: bool,
@@ -182,8 +190,9 @@ impl Service for Stream {
         let is_foreign = imported.is_some() || by.scope.from.is_leaf_link();
         let routed = self.as_routed(arrivals, is_foreign || !by.scope.relayed.is_empty());
         let arrivals = routed.as_deref().unwrap_or(arrivals);
-        let meant = self.name.starts_with("$MQTT_").then(|| self.as_meant(arrivals)).flatten();
-        let arrivals = meant.as_deref().unwrap_or(arrivals);
+        let accepted =
+            self.name.starts_with("$MQTT_").then(|| self.for_mqtt_domain(arrivals)).flatten();
+        let arrivals = accepted.as_deref().unwrap_or(arrivals);
         match posts.trace() {
             _ if arrivals.is_empty() => {}
             None => self.receive(arrivals, posts),
@@ -223,16 +232,16 @@ impl Stream {
     }
 
     /// The messages for one of MQTT's streams as it takes them, if one is of another domain.
-    fn as_meant<'a>(&self, arrivals: &[Arrival<'a>]) -> Option<Vec<Arrival<'a>>> {
+    fn for_mqtt_domain<'a>(&self, arrivals: &[Arrival<'a>]) -> Option<Vec<Arrival<'a>>> {
         let options = self.ctx.options.load();
         let intake = |one: &Arrival<'_>| domain::intake(one.to, one.reply, &options.domain);
-        let meant = |one: &Arrival<'a>| match intake(one) {
+        let accepted = |one: &Arrival<'a>| match intake(one) {
             Intake::Own => Some(*one),
             Intake::Silent => Some(Arrival { reply: b"", ..*one }),
             Intake::Ignored => None,
         };
         let is_mixed = arrivals.iter().any(|one| intake(one) != Intake::Own);
-        is_mixed.then(|| arrivals.iter().filter_map(meant).collect())
+        is_mixed.then(|| arrivals.iter().filter_map(accepted).collect())
     }
 
     /// Ingests messages, or queues them for the thread that is already ingesting.
@@ -325,6 +334,12 @@ impl Stream {
         self.turn_within(None, posts, work);
     }
 
+    /// Runs `work` in a turn, for tests that violate an invariant there.
+    #[doc(hidden)]
+    pub fn run_in_turn(self: &Arc<Self>, posts: &mut Posts, work: impl FnOnce()) {
+        self.turn(posts, |_| work());
+    }
+
     /// Like [`Stream::turn`]. Returns false if another thread has the lock for longer than `limit`.
     fn turn_within(
         self: &Arc<Self>,
@@ -337,17 +352,21 @@ impl Stream {
         let options = self.ctx.options.load();
         let mark = posts.mark();
         let mut parked = Posts::default();
-        let (wants_sync, armed, failed) = {
-            let state = limit.map_or_else(|| Some(self.lock()), |limit| self.lock_within(limit));
-            let Some(mut state) = state else { return false };
+        let state = limit.map_or_else(|| Some(self.lock()), |limit| self.lock_within(limit));
+        let Some(mut state) = state else { return false };
+        if state.ingest.is_closed {
+            return true;
+        }
+        let ended = group::checked(|| {
             let State { store, readers, removals, ingest } = &mut *state;
-            if ingest.is_closed {
-                return true;
-            }
             let is_file = matches!(store, Store::File(_));
             // A replicated stream syncs its Raft log instead.
             let always = is_file && options.sync_always && ingest.pipeline.is_none();
             let rules = ingest.rules(self);
+            // Before the room, so that messages that are stored in between are not missed.
+            let proposed_by_others = ingest.proposed_held.of_others() as u64;
+            let refuses_subjects = is_file
+                && account.exceeds_overhead(ingest.subjects_held.of_all(), RESERVED_SUBJECT_BYTES);
             let (room, bytes_before) = (account.room(&self.config.load()), store.get().bytes());
             readers.begin(store.get(), removals);
             let mut turn = Turn {
@@ -362,6 +381,8 @@ impl Stream {
                 now_ns,
                 room,
                 bytes_before,
+                proposed_by_others,
+                refuses_subjects,
                 is_changed: false,
                 wants_sync: false,
                 failed: None,
@@ -386,8 +407,9 @@ impl Stream {
                 parked = Posts::default();
                 posts.undo(mark);
                 written.unacked.clear();
-            } else if always && (is_changed || !written.parked.is_empty()) {
-                written.parked.push_back((written.count, std::mem::take(&mut parked)));
+            } else if always && (is_changed || written.has_parked()) {
+                written.awaited = written.count;
+                written.park(std::mem::take(&mut parked), &self.inbox);
                 sync = Some(written.count);
             }
             if is_file && is_changed && !always {
@@ -402,6 +424,16 @@ impl Stream {
                 }
             }
             (sync, ingest.task_deadlines.arm(now, now_ns), failed)
+        });
+        // Still under the lock, so that no other turn sees what a panic has left.
+        if ended.is_err() {
+            state.ingest.is_closed = true;
+            state.ingest.proposed_held.set(0);
+        }
+        drop(state);
+        let Ok((wants_sync, armed, failed)) = ended.map_err(|problem| self.abort(&problem)) else {
+            posts.undo(mark);
+            return true;
         };
         posts.append(parked);
         if let (Some(count), Some(syncs)) = (wants_sync, self.syncs.get()) {
@@ -436,6 +468,11 @@ impl IngestState {
             rules: Arc::new(Rules::new(ctx, config)),
             ids: Ids::new(&mut rng),
             ids_held: account.held.ids.hold(),
+            subjects_held: account.held.subjects.hold(),
+            proposed_held: match store.kind() {
+                StorageType::File => account.held.proposed_to_files.hold(),
+                StorageType::Memory => account.held.proposed_to_memory.hold(),
+            },
             rng,
             last_id: Vec::new(),
             atomic: atomic::Batches::default(),
@@ -458,8 +495,19 @@ impl IngestState {
         self.is_closed = true;
         self.atomic = atomic::Batches::default();
         self.fast = fast::Batches::default();
-        self.written.parked.clear();
+        self.written.close();
         self.ids_held.set(0);
+        self.subjects_held.set(0);
+        self.proposed_held.set(0);
+    }
+
+    /// Counts the memory for `subjects` against the account, and what the messages in flight add to
+    /// the `stored` bytes.
+    pub(super) fn count_held(&mut self, subjects: usize, stored: u64) {
+        if !self.is_closed {
+            self.subjects_held.set(subjects);
+            self.proposed_held.set(self.growth_in_flight(stored) as usize);
+        }
     }
 
     fn recover(&mut self, store: &mut dyn StreamStore, now_ns: i64) {
@@ -600,7 +648,7 @@ impl Turn<'_> {
             Err(Refusal::Duplicate(seq)) => {
                 self.acknowledge(message.reply, seq, AckFields::Duplicate)
             }
-            Err(Refusal::Error(error)) => self.refuse(message.reply, &error),
+            Err(refusal) => self.refuse(message.reply, &refusal.into_error()),
         }
     }
 

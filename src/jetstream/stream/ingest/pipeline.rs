@@ -21,7 +21,7 @@ use crate::jetstream::errors;
 use crate::jetstream::stream::replica::entries::MESSAGE;
 use crate::jetstream::stream::replica::{Delete, Gap, Message, batch_head};
 use crate::jetstream::stream::{Stream, retention};
-use crate::model::{DiscardPolicy, RetentionPolicy};
+use crate::model::{DiscardPolicy, RetentionPolicy, StreamConfig};
 use crate::raft::wire::{AppendEntry, Batch, EntryKind};
 use crate::store::stream::{Filter, NewMessage};
 use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
@@ -37,7 +37,7 @@ const GATHER_BYTES: usize = 16 << 10;
 /// New messages wait once this many bytes are in flight, so that a route's buffer cannot overflow.
 const IN_FLIGHT_BYTES: u64 = 16 << 20;
 /// About the memory of a parked answer besides its text.
-const PARKED_OVERHEAD: usize = 512;
+pub(super) const PARKED_OVERHEAD: usize = 512;
 /// The size at which a new chunk of waiting messages is started.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Bytes that the checks may add to a message: a counter's value, a time to live.
@@ -134,6 +134,8 @@ pub struct Leading {
     in_flight: VecDeque<InFlight>,
     /// The size of the messages in flight, as the store counts it.
     bytes: u64,
+    /// The size of the largest message since none was in flight.
+    largest: u64,
     /// The size of their reply subjects, and of the answers in `parked`.
     reply_bytes: usize,
     /// The number of messages in flight by the hash of their subject.
@@ -170,6 +172,21 @@ impl Leading {
 
     fn of_subject(&self, subject: &[u8]) -> u64 {
         self.subjects.get(&self.hasher.hash_one(subject)).copied().unwrap_or(0)
+    }
+
+    /// The memory of the messages in flight, with their reply subjects and the parked answers.
+    fn held(&self) -> u64 {
+        self.bytes + self.reply_bytes as u64
+    }
+
+    /// The most that the messages in flight add to a stream of `stored` bytes. Beyond the stream's
+    /// limits, they only replace others.
+    fn growth(&self, config: &StreamConfig, stored: u64) -> u64 {
+        let limit = |max: i64| u64::try_from(max).ok().filter(|max| *max > 0).unwrap_or(u64::MAX);
+        let of_subjects =
+            limit(config.max_msgs_per_subject).saturating_mul(self.subjects.len() as u64);
+        let kept = limit(config.max_msgs).min(of_subjects).saturating_mul(self.largest);
+        self.bytes.min(kept).min(limit(config.max_bytes).saturating_sub(stored))
     }
 
     /// Tells the operator that the followers do not keep up.
@@ -233,6 +250,11 @@ impl Leading {
 impl IngestState {
     fn leading(&self) -> Option<&Leading> {
         self.pipeline.as_ref()?.leading.as_ref()
+    }
+
+    /// See [`Leading::growth`].
+    pub(super) fn growth_in_flight(&self, stored: u64) -> u64 {
+        self.leading().map_or(0, |leading| leading.growth(&self.rules.config, stored))
     }
 
     /// Proposes a turn's entries, unless they wait for more; see [`GATHER_BYTES`].
@@ -309,12 +331,17 @@ impl Stream {
     }
 
     /// Holds back what was posted since `mark` until the messages taken so far are committed.
+    /// Drops it if too much is held back already: an origin repeats its requests for flow control.
     pub(in crate::jetstream::stream) fn park(&self, mark: Mark, posts: &mut Posts) {
         let ingest = &mut self.lock().ingest;
-        match ingest.written.parked.back_mut() {
+        let is_full = |leading: &Leading| leading.reply_bytes as u64 >= IN_FLIGHT_BYTES;
+        if ingest.written.is_full() || ingest.leading().is_some_and(is_full) {
+            posts.undo(mark);
+        } else if ingest.written.has_parked() {
             // With `sync_interval: always`, the last messages wait for their sync.
-            Some((_, parked)) => parked.append(posts.split_off(mark)),
-            None => ingest.park(mark, posts),
+            ingest.written.park(posts.split_off(mark), &self.inbox);
+        } else {
+            ingest.park(mark, posts);
         }
     }
 
@@ -352,6 +379,11 @@ impl Stream {
             turn.resume_fast();
             turn.take_waiting();
         });
+    }
+
+    /// Proposes the entries that wait for more; see [`GATHER_BYTES`].
+    pub(in crate::jetstream::stream) fn propose_gathered(self: &Arc<Self>) {
+        self.turn_outside_delivery(|turn| turn.ingest.propose_all(self, turn.posts));
     }
 
     /// Drops all uncommitted messages; publishers retry with the next leader.
@@ -445,14 +477,14 @@ impl Turn<'_> {
 
     /// Whether so much is in flight that further messages have to wait.
     pub(super) fn is_congested(&self) -> bool {
-        self.ingest.leading().is_some_and(|it| it.bytes + it.reply_bytes as u64 >= IN_FLIGHT_BYTES)
+        self.ingest.leading().is_some_and(|it| it.held() >= IN_FLIGHT_BYTES)
     }
 
     /// Whether so much is in flight that sources have to begin again. Each has its own window of
     /// flow control, and one delivery can reach all of them.
     pub(super) fn is_flooded(&self) -> bool {
         let max = self.room.clamp(IN_FLIGHT_BYTES, MAX_SOURCED_IN_FLIGHT);
-        self.ingest.leading().is_some_and(|leading| leading.bytes >= max)
+        self.ingest.written.is_full() || self.ingest.leading().is_some_and(|it| it.held() >= max)
     }
 
     /// Whether the messages in flight cannot change the outcome of this one's checks.
@@ -481,8 +513,23 @@ impl Turn<'_> {
         !depends
     }
 
-    /// Whether the messages in flight may take the room that this one needs under `discard: new`.
+    /// Whether the messages in flight may take what the account or the server has left for this one.
+    /// Only storing them shows how much they replace, so this is no reason to refuse it for good.
+    /// A stream with nothing in flight does not wait for others, which may have no quorum.
+    pub(super) fn may_lack_storage_for(&self, message: &Incoming<'_>) -> bool {
+        let Some(leading) = self.ingest.leading() else { return false };
+        let stored = self.store.bytes();
+        let taken = stored.saturating_sub(self.bytes_before) + message.len() as u64 + GROWTH;
+        let left = self.room.saturating_sub(taken + self.proposed_by_others);
+        leading.bytes > left && leading.growth(&self.rules.config, stored) > left
+    }
+
+    /// Whether the messages in flight may take the room that this one needs: in the storage, or in
+    /// a stream with `discard: new`.
     pub(super) fn may_be_full_for(&mut self, message: &Incoming<'_>) -> bool {
+        if self.may_lack_storage_for(message) {
+            return true;
+        }
         let config = &self.rules.config;
         if config.discard != DiscardPolicy::New {
             return false;
@@ -550,6 +597,8 @@ impl Turn<'_> {
             let counter = Counter::read(message.headers, message.payload);
             leading.counters.extend(counter.map(|counter| (subject, counter)));
         }
+        leading.largest =
+            if leading.in_flight.is_empty() { bytes } else { leading.largest.max(bytes) };
         leading.bytes += bytes;
         let (last_seq, reply_bytes) = (leading.last_seq, reply.len());
         leading.reply_bytes += reply_bytes;

@@ -135,7 +135,8 @@ impl Turn<'_> {
         for made in scheduled::take_due(self.store, env, self.now_ns) {
             let Scheduled { subject, headers, payload, .. } = &made;
             let message = Incoming { subject, reply: b"", headers, payload };
-            let is_taken = self.store_generated(&message, Origin::Schedule);
+            let is_taken = !self.may_lack_storage_for(&message)
+                && self.store_generated(&message, Origin::Schedule);
             is_refused |= !is_taken;
             // Otherwise the schedule would count as in flight forever.
             if !is_taken

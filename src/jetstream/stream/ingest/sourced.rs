@@ -106,20 +106,17 @@ impl Turn<'_> {
             Ok(checked) => Checked { time_ns: place.map(|(_, time_ns)| time_ns), ..checked },
             Err(Refusal::Duplicate(_)) => return Ok(()),
             // It would never fit, and would hold up all later messages.
-            Err(Refusal::Error(error))
-                if self.rules.config.discard == DiscardPolicy::Old
-                    && error == errors::stream_store_failed(StoreError::MaxBytes) =>
+            Err(Refusal::Store(StoreError::MaxBytes))
+                if self.rules.config.discard == DiscardPolicy::Old =>
             {
                 self.warn_skipped(format_args!(" above its max_bytes"));
                 return Ok(());
             }
-            Err(Refusal::Error(error))
-                if error == errors::stream_store_failed(StoreError::TooLarge) =>
-            {
-                self.warn_skipped(format_args!(": {error}"));
+            Err(refusal @ Refusal::Store(StoreError::TooLarge)) => {
+                self.warn_skipped(format_args!(": {}", refusal.into_error()));
                 return Ok(());
             }
-            Err(Refusal::Error(error)) => return Err(error),
+            Err(refusal) => return Err(refusal.into_error()),
         };
         self.put(incoming, &checked, b"").map(drop).map_err(|e| {
             let error = errors::stream_store_failed(&e);

@@ -140,9 +140,10 @@ impl Turn<'_> {
         checked: &Checked<'_>,
         is_schedule: bool,
         staged: &mut Staged,
-    ) -> Result<(), ApiError> {
+    ) -> Result<(), Refusal> {
         self.check_seq_left(staged.messages)?;
         staged.bytes += self.check_fits(checked, staged.bytes)?;
+        self.check_subject_room(&checked.subject)?;
         staged.messages += 1;
         let of_subject = staged.subjects.entry(checked.subject.to_vec()).or_default();
         of_subject.messages += 1;
@@ -167,6 +168,6 @@ impl Turn<'_> {
         } else {
             return Ok(());
         };
-        Err(errors::stream_store_failed(refused))
+        Err(Refusal::Store(refused))
     }
 }

@@ -5,9 +5,10 @@
 //! sync threads ([`crate::store::commit`]). Otherwise a stream is synced at the configured
 //! interval.
 
-use super::Stream;
+use super::pipeline::PARKED_OVERHEAD;
+use super::{Inbox, Stream};
 use crate::base::histogram::Underway;
-use crate::base::limits::LONG_STEP_TIME;
+use crate::base::limits::{LONG_STEP_TIME, MAX_PARKED_BYTES};
 use crate::base::share;
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::stream::Store;
@@ -25,9 +26,51 @@ pub struct Written {
     /// The number of turns that have written.
     pub count: u64,
     /// Parked output, each with the count that must be durable first.
-    pub parked: VecDeque<(u64, Posts)>,
+    parked: VecDeque<(u64, Posts)>,
+    /// About the memory of `parked`.
+    bytes: usize,
+    /// The count for which the last turn has parked its output.
+    pub awaited: u64,
     /// When the messages arrived that are not acknowledged yet, by the same count.
     pub unacked: Underway,
+}
+
+impl Written {
+    /// Whether any output waits for a sync.
+    pub fn has_parked(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
+    /// Whether so much output waits that the stream takes no further messages.
+    pub fn is_full(&self) -> bool {
+        self.bytes >= MAX_PARKED_BYTES
+    }
+
+    /// Holds output back until the awaited count is durable.
+    pub fn park(&mut self, posts: Posts, inbox: &Inbox) {
+        self.bytes += posts.bytes() + PARKED_OVERHEAD;
+        self.parked.push_back((self.awaited, posts));
+        if self.is_full() {
+            inbox.set_refusing(true);
+        }
+    }
+
+    /// Takes out the output that has waited for counts up to `durable`.
+    fn release(&mut self, durable: u64, inbox: &Inbox) -> Vec<Posts> {
+        let was_full = self.is_full();
+        let end = self.parked.partition_point(|(count, _)| *count <= durable);
+        let released: Vec<Posts> = self.parked.drain(..end).map(|(_, posts)| posts).collect();
+        self.bytes -= released.iter().map(|posts| posts.bytes() + PARKED_OVERHEAD).sum::<usize>();
+        if was_full {
+            inbox.set_refusing(self.is_full());
+        }
+        released
+    }
+
+    /// Drops the output of a stream that takes no more messages.
+    pub fn close(&mut self) {
+        (self.parked, self.bytes) = Default::default();
+    }
 }
 
 /// The sync threads' handle on a stream.
@@ -67,14 +110,17 @@ impl Syncable for Syncer {
             Err(e) => return stream.sync_failed(e.source()),
         };
         let released = {
-            let Written { parked, unacked, .. } = &mut lock_beside_others(&stream).ingest.written;
-            unacked.end(durable, || stream.ctx.hub.env.clock().now(), &stream.ctx.latencies.ack);
-            let end = parked.partition_point(|(count, _)| *count <= durable);
-            parked.drain(..end).collect::<Vec<_>>()
+            let written = &mut lock_beside_others(&stream).ingest.written;
+            written.unacked.end(
+                durable,
+                || stream.ctx.hub.env.clock().now(),
+                &stream.ctx.latencies.ack,
+            );
+            written.release(durable, &stream.inbox)
         };
         if !released.is_empty() {
             service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-                released.into_iter().for_each(|(_, parked)| posts.append(parked));
+                released.into_iter().for_each(|parked| posts.append(parked));
             });
         }
     }
@@ -145,7 +191,7 @@ impl Stream {
     fn sync_failed(&self, error: &io::Error) {
         {
             let mut state = self.lock();
-            state.ingest.written.parked.clear();
+            state.ingest.written.release(u64::MAX, &self.inbox);
             if let Store::File(store) = &mut state.store {
                 store.fail(error);
             }

@@ -222,3 +222,36 @@ async fn what_was_deleted_stays_so() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_refuses_messages_while_too_much_waits_for_a_sync() {
+    use crate::store::commit::Syncable;
+    let bench = Bench::new(CrashFs::default(), true);
+    open::create_stream(&bench.account, config(), false).unwrap();
+    let stream = bench.account.stream("S").unwrap();
+    let account = &bench.account.account;
+    let (to, payload) = (b"unheard".as_slice(), vec![0_u8; 1 << 20]);
+    {
+        // No sync of the stream reaches this count.
+        let written = &mut stream.lock().ingest.written;
+        written.awaited = u64::MAX;
+        while !written.is_full() {
+            let mut posts = Posts::default();
+            posts.post(&Post {
+                account,
+                to,
+                subject: to,
+                reply: b"",
+                headers: b"",
+                payload: &payload,
+            });
+            written.park(posts, &stream.inbox);
+        }
+    }
+    bench.publish("foo", "_R.refused", b"");
+    assert_eq!(bench.answered(), ["_R.refused"]);
+    assert_eq!(stream.lock().store.get().last_seq(), 0);
+    Syncer(Arc::downgrade(&stream)).committed(Ok(u64::MAX));
+    bench.publish("foo", "", b"");
+    assert_eq!(stream.lock().store.get().last_seq(), 1);
+}

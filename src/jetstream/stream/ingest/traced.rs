@@ -51,7 +51,7 @@ impl Turn<'_> {
                 return Stored { stream, subject, no_interest, error: String::new() };
             }
             Err(Refusal::Duplicate(_)) => "msgid is duplicate".to_owned(),
-            Err(Refusal::Error(error)) => self.explain(&message, &directives, &error),
+            Err(refusal) => self.explain(&message, &directives, &refusal.into_error()),
         };
         Stored { stream, error, ..Stored::default() }
     }
@@ -63,33 +63,30 @@ impl Turn<'_> {
         directives: &Directives<'_>,
         error: &ApiError,
     ) -> String {
-        let text = &error.description;
-        // The error text ends with the actual value.
-        let found = text.rsplit(' ').next().unwrap_or_default();
         let is = |other: &ApiError| error.err_code == other.err_code;
         if is(&errors::stream_wrong_last_sequence(0)) {
             let subject = self.rules.subject(message.subject, &mut self.ingest.rng);
             let subject = given(directives.expected_subject).unwrap_or(&subject).to_vec();
             let of_subject = sequence(directives.expected_subject_seq)
-                .filter(|expected| self.check_last(&subject, *expected).is_err());
+                .and_then(|wanted| Some((wanted, self.unexpected_last(&subject, wanted)?)));
             return match of_subject {
-                Some(wanted) => {
+                Some((wanted, found)) => {
                     format!("last sequence by subject mismatch: {wanted} vs {found}")
                 }
                 None => {
                     let wanted = sequence(directives.expected_last_seq).unwrap_or_default();
-                    format!("last sequence mismatch: {wanted} vs {found}")
+                    format!("last sequence mismatch: {wanted} vs {}", self.store.last_seq())
                 }
             };
         }
         if is(&errors::stream_wrong_last_msg_id("")) {
             let wanted = quote(given(directives.expected_last_id).unwrap_or_default());
-            return format!("last msgid mismatch: {wanted} vs {}", quote(found.as_bytes()));
+            return format!("last msgid mismatch: {wanted} vs {}", quote(&self.ingest.last_id));
         }
         if is(&errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM) {
             return "maximum payload exceeded".to_owned();
         }
         let is_plain = is(&errors::STREAM_NOT_MATCH) || is(&errors::stream_rollup_failed(""));
-        if is_plain { text.clone().into_owned() } else { error.to_string() }
+        if is_plain { error.description.to_string() } else { error.to_string() }
     }
 }

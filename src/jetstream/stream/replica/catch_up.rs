@@ -3,7 +3,7 @@
 
 use super::{Entry, Replica};
 use crate::base::json;
-use crate::jetstream::group::{Group, ReplicaState, Transition};
+use crate::jetstream::group::{Group, Owner, ReplicaState, Transition};
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::PeerId;
 use crate::store::stream_state::EncodedStreamState;
@@ -19,6 +19,9 @@ const NEXT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(250);
 /// The same after an unreadable part, which the same leader would most likely send again.
 const LONG_PAUSE: Duration = Duration::from_secs(30);
+/// A catch-up that has lasted this long asks the followers while there is no leader. They may be
+/// unable to lead because they wait for messages, too, which this replica has in its log.
+const ASKS_FOLLOWERS_AFTER: Duration = Duration::from_secs(10);
 /// How often a waiting task checks for a leader change or a stopped stream.
 pub(super) const POLL: Duration = Duration::from_millis(50);
 /// How many catch-up messages are stored in one batch.
@@ -39,6 +42,9 @@ pub struct SyncRequest {
     pub delete_ranges: bool,
     /// The leader must have applied this index of the log.
     pub min_applied: u64,
+    /// The member that is to answer in place of a leader. Upstream's servers ignore this.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub source: String,
 }
 
 /// Why an attempt has failed.
@@ -128,15 +134,21 @@ impl Replica {
         if !is_complete() && goes_on() {
             group.step_down(None);
         }
+        let (began, mut turns) = (clock.now(), 0..);
         while !is_complete() && goes_on() {
             // It is elected if the others lack entries of its log. They can win once they have them.
             let status = group.status();
             if status.commit >= status.last.1 {
                 group.step_down(None);
             }
-            if group.leader().is_none_or(|leader| leader == stream.ctx.peer_id()) {
-                clock.sleep(POLL).await;
-                continue;
+            let mut source = String::new();
+            if group.leader().is_none_or(|leader| leader == status.id) {
+                let others: Vec<_> = status.peers.iter().filter(|it| it.id != status.id).collect();
+                if others.is_empty() || clock.now().since(began) < ASKS_FOLLOWERS_AFTER {
+                    clock.sleep(POLL).await;
+                    continue;
+                }
+                source = others[turns.next().unwrap_or(0) % others.len()].id.to_string();
             }
             let first_seq = match self.is_damaged() {
                 true => stream.config().first_seq.max(1),
@@ -144,7 +156,7 @@ impl Replica {
             };
             let peer = stream.ctx.peer_id().to_string();
             let request =
-                SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied };
+                SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied, source };
             let asked = leadership(group);
             if let Err(Failure { problem, pause }) = self.fetch(stream, group, &request).await {
                 self.warn(&format!("will retry: {problem}"));
@@ -155,8 +167,10 @@ impl Replica {
                 }
             }
         }
+        // No log has these messages, and a move may remove their other copies next.
+        let is_saved = is_complete() && self.save().inspect_err(|e| stream.write_failed(e)).is_ok();
         self.lifecycle.apply_for(group, Transition::EndCatchUp);
-        if !is_complete() {
+        if !is_saved {
             return false;
         }
         let (assignment, log) = (self.assignment(), &stream.ctx.hub.log);
@@ -205,6 +219,9 @@ impl Replica {
                     problem,
                     pause: if are_readable { PAUSE } else { LONG_PAUSE },
                 });
+            }
+            if !parts.is_empty() {
+                group.note_progress(clock.now());
             }
             replies.for_each(|reply| node.send(reply, b"", b""));
             if !self.is_damaged() && stream.state().last_seq >= request.last_seq {

@@ -1,10 +1,10 @@
-//! The leader's side of a catch-up: sends a replica the messages that it lacks. Go: `runCatchup`.
+//! The sending side of a catch-up: sends a replica the messages that it lacks. Go: `runCatchup`.
 
 use super::catch_up::{POLL, SyncRequest};
 use super::entries::{MESSAGE, Message};
 use super::{Gap, Replica};
 use crate::base::{Mono, json, text};
-use crate::jetstream::group::Node;
+use crate::jetstream::group::{Group, Node};
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::PeerId;
 use crate::store::stream::{Filter, StoreError, StoredMessage};
@@ -108,6 +108,9 @@ impl Replica {
         let Ok(request) = json::from_slice::<SyncRequest>(request) else { return };
         let (Some(stream), Some(group)) = (self.stream.upgrade(), self.group()) else { return };
         let lag = request.last_seq.saturating_sub(request.first_seq.saturating_sub(1));
+        if !self.serves(&stream, &request) {
+            return;
+        }
         self.feeds.lock().insert(request.peer.clone(), Feed { to: to.to_vec(), lag });
         // A follower may apply an entry before its leader does, or before a new leader knows that it
         // is committed. Waiting for an entry that is not in the log might never end.
@@ -124,6 +127,27 @@ impl Replica {
         } else if let Err(problem) = self.send_parts(&stream, &request, to).await {
             self.warn(&problem);
         }
+        if !request.source.is_empty() {
+            // The peer may get the rest elsewhere, so its lag here says nothing.
+            self.feeds.lock().retain(|_, feed| feed.to != to);
+        }
+    }
+
+    /// Whether a request is this replica's to answer: as the leader, or because it is named and has
+    /// the messages.
+    fn serves(&self, stream: &Stream, request: &SyncRequest) -> bool {
+        if request.source.is_empty() {
+            return self.leads();
+        }
+        // A replica that is restoring a later snapshot has applied its deletions already.
+        let is_ahead = |group: Arc<Group>| {
+            group.status().applied >= request.min_applied
+                || self.is_catching_up() && stream.applied_seq() > request.last_seq
+        };
+        request.source == stream.ctx.peer_id().to_string()
+            && !self.is_damaged()
+            && stream.state().last_seq >= request.last_seq
+            && self.group().is_some_and(is_ahead)
     }
 
     async fn send_parts(
@@ -138,7 +162,7 @@ impl Replica {
         let mut window = Window::new(&node);
         let (mut next, last, mut heard_at) =
             (request.first_seq.max(1), request.last_seq, clock.now());
-        while self.leads() && !self.is_damaged() {
+        while self.serves(stream, request) && !self.is_damaged() {
             let now = clock.now();
             let is_silent = !window.parts.is_empty() && now.since(heard_at) > SILENCE;
             if is_silent {

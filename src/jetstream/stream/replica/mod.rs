@@ -4,12 +4,13 @@
 //! | --- | --- |
 //! | `mod.rs` | the stream's Raft group and leadership |
 //! | `owner.rs` | handling the group's events |
+//! | `drain.rs` | answering publishers before a planned hand-over |
 //! | `entries.rs` | log entries, in upstream's encoding |
 //! | `archive.rs` | consumer states for a backup |
 //! | `repair.rs` | repairing damaged files |
 //! | `reopened.rs` | which messages were published since the replica was opened |
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
-//! | `feed.rs` | serving those messages as the leader |
+//! | `feed.rs` | serving those messages |
 //! | `leftovers.rs` | acknowledged messages that only a follower still has |
 //! | `questions.rs` | info and catch-up requests from other servers |
 //!
@@ -19,6 +20,7 @@
 
 mod archive;
 mod catch_up;
+mod drain;
 pub mod entries;
 mod feed;
 mod leftovers;
@@ -31,12 +33,12 @@ pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, batch_
 pub(super) use repair::mark_holes;
 
 use super::{JsAccount, Stream, retention};
-use crate::base::lock::{Mutex, Rank};
+use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::{Endpoint, Service, Subscription, service};
 use crate::jetstream::events;
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::group::{
-    Group, GroupSetup, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
+    Group, GroupSetup, Halt, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
 };
 use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::model::RetentionPolicy;
@@ -75,7 +77,7 @@ pub struct Replica {
     unneeded_seq: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
     direct_check_scheduled: AtomicBool,
-    /// The catch-ups that it serves as the leader, by peer.
+    /// The catch-ups that it serves, by peer.
     feeds: Mutex<HashMap<String, feed::Feed>>,
     /// Requests to respond to if this server becomes the leader, each with whether it has created
     /// the stream.
@@ -168,6 +170,7 @@ impl Stream {
         });
         let service: Weak<dyn Service> = Arc::<Replica>::downgrade(&replica) as _;
         replica.endpoint.get_or_init(|| service::endpoint(&self.ctx.hub, service));
+        replica.lifecycle.attach(&replica);
         self.replica.store(Some(replica.clone()));
         replica.subscribe_requests();
         let _leading = replica.leading.lock();
@@ -194,6 +197,11 @@ impl Replica {
     /// Whether this server is the stream's leader.
     pub fn leads(&self) -> bool {
         self.lifecycle.leads()
+    }
+
+    /// Its state and group.
+    pub fn lifecycle(&self) -> &ReplicaLifecycle {
+        &self.lifecycle
     }
 
     /// The state of this replica.
@@ -231,6 +239,7 @@ impl Replica {
         if is_new || !group.is_replicated() {
             // No other server has older entries for this replica.
             self.opened.end_old(stream);
+            self.release_readers(stream);
         }
         if !group.is_replicated() {
             self.check_damage_mark(stream);
@@ -249,6 +258,9 @@ impl Replica {
         self.check_damage_mark(stream);
         if !is_new {
             stream.scrub();
+            if group.status().is_doubtful && stream.state().last_seq > 0 {
+                self.opened.doubt_end();
+            }
         }
         group.begin();
         Ok(())
@@ -300,6 +312,11 @@ impl Replica {
                 account.publish_stream_advisory(&stream.name, action);
             }
         }
+    }
+
+    /// Holds back changes of the leader, which read the configuration. Blocks.
+    pub(super) fn hold_role(&self) -> Guard<'_, ()> {
+        self.leading.lock()
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
@@ -422,7 +439,9 @@ impl Replica {
             let status = group.status();
             status.leader.is_none() || status.catches_up || status.applied < status.commit / 10 * 9
         });
-        if (config.allow_direct || origin.is_some()) && (lags || self.is_catching_up()) {
+        if self.lifecycle.has_failed() {
+            names.clear();
+        } else if (config.allow_direct || origin.is_some()) && (lags || self.is_catching_up()) {
             names.clear();
             self.update_direct_subscriptions_soon();
         } else if let Some(origin) = origin {
@@ -466,6 +485,7 @@ impl Replica {
         let other_group = before.group.name != assignment.group.name;
         let has_group = self.lifecycle.is_replicated();
         if !other_group && has_group == assignment.group.is_replicated() {
+            self.group().inspect(|group| group.set_assigned(assignment.group.staying()));
             stream.track_sources();
             if !self.leads() {
                 self.delete_direct_consumers(stream);
@@ -510,5 +530,16 @@ impl Replica {
             Some(group) => group.stop(),
             None => {}
         }
+    }
+}
+
+impl Halt for Replica {
+    fn halt(self: Arc<Self>) {
+        let Some(stream) = self.stream.upgrade() else { return };
+        stream.lock().ingest.close();
+        stream.stop_ingest();
+        stream.end_leading();
+        self.delete_direct_consumers(&stream);
+        self.update_direct_subscriptions();
     }
 }

@@ -3,7 +3,7 @@
 use super::Replica;
 use crate::broker::{Posts, service};
 use crate::jetstream::events;
-use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
+use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
 use crate::jetstream::stream::ingest::{Applied, Pace, delivered};
 use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::{AppendEntry, PeerId};
@@ -26,9 +26,16 @@ impl Replica {
             Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
                 Ok(state) => {
                     if self.opened.last_old_index().is_some_and(|last| snapshot.index > last) {
-                        self.opened.end_old(stream);
+                        self.end_old(stream);
+                    }
+                    // A snapshot inside an entry names no peers.
+                    if snapshot.peers.peers.is_empty() {
+                        self.opened.note_missing(stream.state().last_seq, state.last_seq);
+                    } else if stream.state().last_seq < state.last_seq {
+                        self.opened.note_undated_after(stream.state().last_seq);
                     }
                     is_done = self.restore(stream, group, &state, snapshot.index).await;
+                    self.release_readers(stream);
                 }
                 Err(e) => {
                     self.warn(&format!("snapshot: {e}"));
@@ -60,8 +67,13 @@ impl Replica {
         }
         let is_elected = leader == Some(stream.ctx.peer_id());
         if leader.is_some() && !is_elected {
-            // The new leader responds to these requests.
-            self.deferred_responses.lock().clear();
+            // The new leader responds to these requests, unless it saw them before a hand-over.
+            let deferred = std::mem::take(&mut *self.deferred_responses.lock());
+            if let Some(account) = group.ceded_term().and_then(|_| stream.account.upgrade()) {
+                for (assignment, is_new) in deferred {
+                    stream.respond_to(&account, &assignment, is_new);
+                }
+            }
             self.has_initial_state.store(false, std::sync::atomic::Ordering::Release);
         }
         if leader.is_none() && self.leads() && !group.status().has_quorum {
@@ -97,13 +109,17 @@ impl Replica {
                     ControlFlow::Break(result) => return result,
                 };
                 sent.recv().await;
-                if let Applied::Missing { last_seq, index, .. } = applied
-                    && !self.catch_up(&stream, &own, last_seq, index - 1).await
-                {
-                    return ApplyResult::Stopped;
+                if let Applied::Missing { last_seq, index, .. } = applied {
+                    self.opened.note_missing(stream.state().last_seq, last_seq);
+                    if !self.catch_up(&stream, &own, last_seq, index - 1).await {
+                        return ApplyResult::Stopped;
+                    }
                 }
                 if !self.lifecycle.has(&own) {
                     return ApplyResult::Stopped;
+                }
+                if matches!(applied, Applied::Unlogged { .. }) {
+                    self.end_old(&stream);
                 }
                 service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
                     applied = self.apply_by_age(&stream, &entries, done, Pace::Patient, posts);
@@ -127,16 +143,53 @@ impl Replica {
         posts: &mut Posts,
     ) -> Applied {
         if let Some(last_old) = self.opened.last_old_index()
-            && let Some(first_new) = entries.iter().position(|entry| entry.index() > last_old)
+            && let new_term = self.group().and_then(|it| it.elected_term()).unwrap_or(u64::MAX)
+            && let Some(first_new) =
+                entries.iter().position(|it| it.index() > last_old || it.header.term >= new_term)
         {
             let old = &entries[..first_new];
             match stream.apply_committed(old, done, pace, posts) {
-                Applied::All | Applied::UpTo(_) => self.opened.end_old(stream),
+                Applied::All | Applied::UpTo(_) => {}
                 obstacle => return obstacle,
             }
             done = done.max(old.iter().flat_map(AppendEntry::entries).count());
+            if self.opened.has_unlogged_end(stream) {
+                // Dropping it blocks, so a task ends the old entries.
+                return Applied::Unlogged { done };
+            }
+            self.opened.end_old(stream);
         }
-        stream.apply_committed(entries, done, pace, posts)
+        let applied = stream.apply_committed(entries, done, pace, posts);
+        if self.opened.settle_end(stream) {
+            stream.lock().readers.wake_all(posts);
+        }
+        applied
+    }
+
+    /// Ends the old entries. Of the messages that a power cut has taken from all logs, those in the
+    /// leader's store count, and new ones get the sequences of the others. Blocks.
+    fn end_old(&self, stream: &Arc<Stream>) {
+        if self.opened.has_unlogged_end(stream) {
+            if self.group().is_some_and(|group| group.status().is_leader) {
+                self.has_initial_state.store(true, std::sync::atomic::Ordering::Release);
+            } else if stream.applied_seq() < stream.state().last_seq {
+                let seq = stream.applied_seq();
+                self.warn(&format!(
+                    "the log ends at sequence {seq}, later messages are the leader's"
+                ));
+                stream.rewind(seq);
+            }
+        }
+        self.opened.end_old(stream);
+    }
+
+    /// Lets consumers deliver if the end of the store is no longer in doubt. Blocks.
+    pub(super) fn release_readers(&self, stream: &Stream) {
+        if self.opened.settle_end(stream) {
+            service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                stream.lock().readers.wake_all(posts)
+            });
+        }
     }
 
     /// Logs the lost quorum and publishes its advisory.
@@ -160,7 +213,7 @@ fn conclude(
     applied: Applied,
 ) -> ControlFlow<ApplyResult, usize> {
     ControlFlow::Break(match applied {
-        Applied::Missing { done, .. } | Applied::Slow { done } => {
+        Applied::Missing { done, .. } | Applied::Slow { done } | Applied::Unlogged { done } => {
             return ControlFlow::Continue(done);
         }
         Applied::All => ApplyResult::Done,
@@ -189,7 +242,7 @@ impl Owner for Replica {
         match event {
             Event::Committed(entries) => self.apply(stream, group, entries, posts),
             Event::LeaderAt(index) => {
-                self.opened.note_leader_at(index);
+                self.opened.note_leader_at(index, group.elected_term().is_some());
                 ApplyResult::Done
             }
             // The leader has proposed this state itself.
@@ -225,6 +278,15 @@ impl Owner for Replica {
             Store::Memory(_) => return Ok(()),
         };
         batch.run().map(drop)
+    }
+
+    fn drain<'a>(&'a self, hand_over: &'a HandOver) -> Drain<'a> {
+        Box::pin(async { _ = self.drain_messages(hand_over).await })
+    }
+
+    fn log_memory(&self) -> Option<LogMemory> {
+        let account = self.stream.upgrade()?.account.upgrade()?;
+        LogMemory::of(&account)
     }
 
     fn log_max(&self) -> (u64, u64) {

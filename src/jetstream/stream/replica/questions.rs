@@ -65,7 +65,7 @@ impl Service for Replica {
                         .take(move |question| replica.answer_info_request(question, to, &request));
                 }
                 // A catch-up may last for hours, so it must not take a place in a share of threads.
-                SYNC if self.leads() => {
+                SYNC => {
                     stream
                         .ctx
                         .tasks

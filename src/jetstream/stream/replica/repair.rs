@@ -5,10 +5,11 @@
 //! mistake its holes for deleted messages. It keeps its messages until a leader starts sending
 //! replacements.
 
-use super::Replica;
+use super::{Entry, Replica};
 use crate::jetstream::context::Context;
 use crate::jetstream::group::{Group, Transition};
 use crate::jetstream::stream::Stream;
+use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::file::recover::Remedy;
 use crate::store::file::repair::Fix;
 use crate::store::stream::{Filter, StoreError, StoredMessage};
@@ -52,23 +53,45 @@ fn marked(ctx: &Context, dir: &Path) -> Option<u64> {
     Some(crate::base::text::parse_u64(&text).unwrap_or(0))
 }
 
+/// The sequences of the messages in a log that was just opened.
+fn logged_seqs(group: &Group) -> Vec<u64> {
+    let entries = group.entries();
+    let items = entries.iter().flat_map(AppendEntry::entries);
+    let seqs = items.filter(|item| item.kind == EntryKind::Normal).filter_map(|item| {
+        let Entry::Message(body) = Entry::decode(item.data)? else { return None };
+        body.message(&mut Vec::new()).filter(|it| !it.subject.is_empty())?.last_seq.checked_add(1)
+    });
+    seqs.collect()
+}
+
+fn is_damage(error: &StoreError) -> bool {
+    match error {
+        StoreError::Io(e) => matches!(
+            e.kind(),
+            ErrorKind::UnexpectedEof | ErrorKind::InvalidData | ErrorKind::NotFound
+        ),
+        other => matches!(other, StoreError::BadMessage(_)),
+    }
+}
+
 impl Stream {
     /// Whether this replica waits for its repair.
     pub fn is_damaged(&self) -> bool {
         self.replica.load().as_ref().is_some_and(|replica| replica.is_damaged())
     }
 
+    /// Whether a failed read is no proof that the message is gone. Starts a repair if that helps.
+    pub fn may_hide_message(self: &Arc<Self>, error: &StoreError) -> bool {
+        self.repair_after(error)
+            || matches!(error, StoreError::Closed | StoreError::Io(_)) && !is_damage(error)
+            // A message that was never written may have displaced others until the next start.
+            || self.write_error().is_some()
+    }
+
     /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether
     /// the message will be readable again. May be called under the stream's lock.
     pub fn repair_after(self: &Arc<Self>, error: &StoreError) -> bool {
-        let is_damage = match error {
-            StoreError::Io(e) => matches!(
-                e.kind(),
-                ErrorKind::UnexpectedEof | ErrorKind::InvalidData | ErrorKind::NotFound
-            ),
-            other => matches!(other, StoreError::BadMessage(_)),
-        };
-        let replica = self.replica().filter(|replica| is_damage && replica.has_peers());
+        let replica = self.replica().filter(|replica| is_damage(error) && replica.has_peers());
         let (Some(replica), Some(group), Some(dir)) = (replica, self.group(), self.dir()) else {
             return false;
         };
@@ -133,20 +156,20 @@ impl Replica {
     /// Checks for the damage mark, before the log is replayed. Blocks.
     pub(super) fn check_damage_mark(&self, stream: &Arc<Stream>) {
         let Some(first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else { return };
-        let Some(group) = self.group().filter(|_| self.has_peers()) else {
-            stream.clear_damage_mark();
-            self.lifecycle.apply(Transition::DismissDamage);
-            return;
-        };
         // After a power cut every replica may have holes in what was not synced. Their logs fill
-        // those.
-        let snapshot = group.saved_snapshot();
-        let covered = match snapshot.map(|snapshot| EncodedStreamState::decode(&snapshot.data)) {
-            Some(Ok(state)) => state.last_seq,
-            None if group.status().commit > 0 && self.assignment().group.desired.is_none() => 0,
-            _ => u64::MAX,
+        // those, also that of a group's only member.
+        let has_rest = |group: &Arc<Group>| {
+            self.has_peers() || logged_seqs(group).pop() >= Some(stream.state().last_seq)
         };
-        if first > covered && stream.rewind(first - 1) {
+        let covered = self.group().filter(has_rest).map_or(u64::MAX, |group| {
+            match group.saved_snapshot().map(|snapshot| EncodedStreamState::decode(&snapshot.data))
+            {
+                Some(Ok(state)) => state.last_seq,
+                None if group.status().commit > 0 && self.assignment().group.desired.is_none() => 0,
+                _ => logged_seqs(&group).first().map_or(u64::MAX, |seq| seq - 1),
+            }
+        });
+        if first > covered && stream.rewind(first - 1) || !self.has_peers() {
             stream.clear_damage_mark();
             self.lifecycle.apply(Transition::DismissDamage);
         } else {
@@ -160,6 +183,7 @@ impl Replica {
             "the files are damaged, and all messages are fetched from the leader. To go on with \
              what is left instead, remove {MARK} from the stream's folder and restart"
         ));
+        self.opened.note_undated_after(0);
         self.catch_up(stream, group, stream.applied_seq(), group.status().applied).await
     }
 }

@@ -11,6 +11,11 @@ pub const POLL: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_millis(2500);
 /// The time that a restarted origin gets to become ready, as by an election.
 const STARTING: Duration = Duration::from_secs(15);
+/// A request within this time after a hand-over may meet another, and reach neither leader.
+const HAND_OVER: Duration = Duration::from_millis(300);
+/// The timeout of such a request, and the least time until the next.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(400);
+const HAND_OVER_PAUSE: Duration = Duration::from_millis(100);
 
 /// What is known about the way to an origin.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,6 +26,8 @@ pub struct Link {
     joined: Option<Mono>,
     /// When a consumer within this cluster was last lost.
     lost: Option<Mono>,
+    /// When the stream, or its consumer within this cluster, last changed its server.
+    handed_over: Option<Mono>,
 }
 
 impl Link {
@@ -49,9 +56,29 @@ impl Link {
         self.lost.is_some_and(|at| now < at.after(STARTING))
     }
 
+    /// Notes that the stream, or its consumer within this cluster, changes its server.
+    pub fn hand_over(&mut self, now: Mono) {
+        (self.lost, self.handed_over) = (Some(now), Some(now));
+    }
+
+    fn meets_hand_over(&self, asked: Mono) -> bool {
+        self.handed_over.is_some_and(|at| asked < at.after(HAND_OVER))
+    }
+
+    /// The earliest time for the request after one that was sent at `asked`.
+    pub fn next_request(&self, asked: Mono, usual: Duration) -> Mono {
+        asked.after(if self.meets_hand_over(asked) { HAND_OVER_PAUSE } else { usual })
+    }
+
     /// The timeout of a request that was sent at `asked`.
     pub fn timeout(&self, asked: Mono, usual: Duration) -> Duration {
-        if self.is_starting(asked) || self.is_electing(asked) { SOON } else { usual }
+        if self.meets_hand_over(asked) {
+            HAND_OVER_TIMEOUT
+        } else if self.is_starting(asked) || self.is_electing(asked) {
+            SOON
+        } else {
+            usual
+        }
     }
 
     /// The timeout of a consumer that was last heard at `heard`.

@@ -70,6 +70,11 @@ impl Body {
         Ok(waits)
     }
 
+    /// The buffered records.
+    pub fn unwritten(&self) -> &[u8] {
+        &self.tail[(self.written - self.tail_at) as usize..]
+    }
+
     /// Drops the buffered records.
     pub fn discard_unwritten(&mut self) {
         self.tail.truncate((self.written - self.tail_at) as usize);

@@ -1,5 +1,6 @@
 //! A block of a running store: its counts, its buffered records, and the record offsets.
 
+use super::super::block;
 use super::super::hash::{HASH_LEN, KeyedHash};
 use super::super::record::{
     self, EMPTY_LEN, Header, Kind, Record, RecordError, append_message, append_skipped,
@@ -391,12 +392,23 @@ impl MessageBlock {
         keeps: impl Fn(u64) -> bool,
     ) -> Result<(), StoreError> {
         let records = self.records(disk)?;
-        let (mut kept, mut rest) = (Vec::with_capacity(records.len() / 2), &records[..]);
+        let (mut kept, mut parts) = (Vec::with_capacity(records.len() / 2), Vec::new());
+        let mut intact = SeqSet::new();
+        let damaged = block::scan(&records, &self.hash, |at, record| {
+            parts.push((at, at + record.len));
+            if record.kind == Kind::Message {
+                intact.insert(record.seq);
+            }
+        });
+        // A damaged message stays, so that readers go on reporting it, unless it poses as another.
+        let is_own =
+            |at: usize| Header::decode(&records[at..]).is_ok_and(|it| !intact.contains(it.seq));
+        parts.extend(damaged.iter().filter(|it| is_own(it.from)).map(|it| (it.from, it.until)));
+        parts.sort_unstable();
         let mut newest = (0, 0);
         let until = last.map_or(u64::MAX, |(seq, _)| seq);
-        while let Ok(record) = Record::decode_unverified(rest) {
-            let (bytes, after) = rest.split_at(record.len);
-            rest = after;
+        for bytes in parts.into_iter().map(|(from, until)| &records[from..until]) {
+            let Ok(record) = Record::decode_unverified(bytes) else { continue };
             let keep = match record.kind {
                 Kind::Message => {
                     record.seq > newest.0 && record.seq <= until && self.holds(record.seq)
@@ -464,6 +476,13 @@ impl MessageBlock {
 
     /// The offset of message `seq`, if the block has it.
     fn place(&mut self, disk: &mut Disk, seq: u64) -> io::Result<Option<u64>> {
-        self.places.find((&mut self.body, disk), seq, seq == self.first.0)
+        let found = self.places.find((&mut self.body, disk), seq, seq == self.first.0)?;
+        if found.is_some() || !self.holds(seq) || self.places.is_verified() {
+            return Ok(found);
+        }
+        let mut records = self.body.read_all(disk)?;
+        records.extend_from_slice(self.body.unwritten());
+        self.places.verify(disk, &records, &self.hash, self.body.open);
+        self.places.find((&mut self.body, disk), seq, false)
     }
 }

@@ -4,6 +4,8 @@
 //! length. One read from a mark has all records up to the next one. A reader that goes forward needs
 //! no index.
 
+use super::super::block;
+use super::super::hash::KeyedHash;
 use super::super::record::{Header, Kind};
 use super::body::Body;
 use super::disk::Disk;
@@ -93,6 +95,27 @@ impl Places {
         }
     }
 
+    /// Whether the index is known to be made of verified records.
+    pub fn is_verified(&self) -> bool {
+        self.known(|marks| marks.is_verified) == Some(true)
+    }
+
+    /// Makes the index anew from those `records` whose hash is right. An index that is made of
+    /// headers alone ends at a damaged one, even if its message was removed long ago.
+    pub fn verify(&mut self, disk: &Disk, records: &[u8], hash: &KeyedHash, is_growing: bool) {
+        let (mut marks, mut end) = (Marks { is_verified: true, ..Marks::default() }, 0);
+        block::scan(records, hash, |at, record| {
+            marks.follows_damage |= at != end;
+            end = at + record.len;
+            if record.kind == Kind::Message {
+                marks.push(record.seq, at as u64, record.len as u64);
+            }
+        });
+        marks.follows_damage |= end != records.len();
+        *self = Self::default();
+        self.keep(disk, marks, is_growing);
+    }
+
     /// Whether the block has a record of message `seq`.
     pub fn has(&mut self, body: &mut Body, disk: &mut Disk, seq: u64) -> io::Result<bool> {
         self.ask(body, disk, |marks| marks.has(seq))
@@ -171,6 +194,9 @@ struct Marks {
     last_seq: u64,
     /// The messages with a record, unless all from the first to the last have one.
     sparse: Option<SeqSet>,
+    is_verified: bool,
+    /// No walk from the last mark reaches the next message.
+    follows_damage: bool,
 }
 
 impl Marks {
@@ -184,7 +210,9 @@ impl Marks {
             self.sparse().insert(seq);
         }
         self.last_seq = seq;
-        if self.offsets.last().is_none_or(|mark| at + len > u64::from(*mark) + SPAN) {
+        if std::mem::take(&mut self.follows_damage)
+            || self.offsets.last().is_none_or(|mark| at + len > u64::from(*mark) + SPAN)
+        {
             self.seqs.push(seq);
             self.offsets.push(at as u32);
         }

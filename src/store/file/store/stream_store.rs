@@ -81,6 +81,10 @@ impl StreamStore for FileStore {
         self.totals.bytes
     }
 
+    fn subject_memory(&self) -> usize {
+        self.subjects.live_memory()
+    }
+
     fn last_seq(&self) -> u64 {
         self.totals.last_seq
     }

@@ -377,3 +377,48 @@ fn upstreams_expiries_are_known_below_the_next_sequence() {
     store.expire(NOW_NS + 6_000_000_000).unwrap();
     assert_eq!((store.state().messages, store.state().last_seq), (0, 3));
 }
+
+#[test]
+fn the_damaged_record_of_a_removed_message_hides_no_others() {
+    // The bytes are in the second record's length and sequence.
+    for byte in [0, 2, 6] {
+        let mut files = files();
+        files.put(4);
+        files.remove([2]);
+        files.store.stop().unwrap();
+        let (fs, path) = (files.env.fs(), Path::new("/streams/S/msgs/1.blk"));
+        let mut block = fs.read(path).unwrap();
+        block[files.size()(1, 0, 5) as usize + byte] ^= 8;
+        fs.write(path, &block, 0).unwrap();
+        let opened = FileStore::open(&files.env, &files.store.dir, files.options.clone(), NOW_NS);
+        files.store = opened.unwrap().store;
+        files.put(2);
+        let load = |files: &mut Files, seq| files.store.load(seq, &mut StoredMessage::default());
+        [5, 1, 3, 4, 6].into_iter().for_each(|seq| load(&mut files, seq).unwrap());
+        // This rewrites the block.
+        files.store.truncate(5, NOW_NS).unwrap();
+        [1, 3, 4, 5].into_iter().for_each(|seq| load(&mut files, seq).unwrap());
+    }
+}
+
+#[test]
+fn a_mirror_ends_before_a_sector_that_was_never_written() {
+    for (is_mirror, byte, last_seq) in [(true, 0, 14), (true, 1, 100), (false, 0, 100)] {
+        let mirror =
+            is_mirror.then(|| StreamSource { name: "O".into(), ..StreamSource::default() });
+        let config = StreamConfig { name: "S".into(), mirror, ..StreamConfig::default() };
+        let mut files = Files::new(&config, None);
+        files.options.block_len_max = None;
+        files.reopen(&config);
+        files.put(100);
+        files.store.stop().unwrap();
+        let (fs, path) = (files.env.fs(), Path::new("/streams/S/msgs/1.blk"));
+        let mut block = fs.read(path).unwrap();
+        block[512..1024].fill(byte);
+        fs.write(path, &block, 0).unwrap();
+        fs.remove_file(&path.with_file_name("index.db")).unwrap();
+        let opened = FileStore::open(&files.env, &files.store.dir, Options::default(), NOW_NS);
+        assert_eq!(opened.unwrap().store.last_seq(), last_seq);
+        assert_eq!(fs.read(&path.with_extension("blk.damaged")).unwrap(), block);
+    }
+}

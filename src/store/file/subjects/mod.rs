@@ -165,6 +165,11 @@ impl Subjects {
         self.live
     }
 
+    /// The memory that the subjects with messages need, bytes.
+    pub fn live_memory(&self) -> usize {
+        self.live_bytes + self.live * (size_of::<Entry>() + size_of::<Slot>())
+    }
+
     /// Whether no subject has messages.
     pub fn is_empty(&self) -> bool {
         self.live == 0

@@ -80,6 +80,10 @@ impl Origin {
         let last = headers::value(arrival.headers, b"Nats-Last-Consumer");
         let last = last.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         if last.is_some_and(|last| state.progress.has_missed(last)) {
+            // A server that gives up its replica sends such a heartbeat.
+            if self.is_in_cluster() {
+                state.link.hand_over(now);
+            }
             return self.again(state, now);
         }
         let Some(to) = headers::value(arrival.headers, b"Nats-Consumer-Stalled") else {
@@ -262,9 +266,9 @@ impl Origin {
     /// ones until an operator acts: skipping it would lose a work queue's only copy.
     fn log_refusal(&self, error: &ApiError, stored_seq: u64) {
         let (hub, origin, name) = (&self.ctx.hub, &self.source.name, &self.stream_name);
-        let lasting =
+        let permanent =
             [errors::STREAM_HEADER_EXCEEDS_MAXIMUM, errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM];
-        if lasting.contains(error) && self.account.may_log(hub) {
+        if permanent.contains(error) && self.account.may_log(hub) {
             hub.log.warn(format_args!(
                 "JetStream stream '{} > {name}' cannot store its next message of '{origin}' after \
                  sequence {stored_seq}, and waits until that fits or is deleted there: {error}",

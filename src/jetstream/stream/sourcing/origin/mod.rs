@@ -109,9 +109,9 @@ impl State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The next request is due at this time.
-    Resting(Mono),
+    Backoff(Mono),
     /// A request waits for its answer.
-    Asked,
+    Requested,
     /// The consumer delivers.
     Following,
     /// The stream no longer follows the origin.
@@ -204,11 +204,11 @@ impl Origin {
         if !self.is_mirror {
             state.identity = String::from_utf8_lossy(&known.ident).into_owned();
         }
-        if known.seq > 0 {
-            self.note_loss(&mut state, now);
+        if known.seq > 0 && self.is_in_cluster() {
+            state.link.hand_over(now);
         }
         let at = now.after(FIRST + self.spread(&mut state));
-        state.phase = Phase::Resting(at);
+        state.phase = Phase::Backoff(at);
         self.arm(&mut state, at);
     }
 
@@ -324,15 +324,15 @@ impl Origin {
 
     /// Retries soon unless the consumer is delivering; a new connection may reach the origin.
     pub(super) fn retry(self: &Arc<Self>) {
-        self.hurry(&mut self.state.lock(), self.ctx.hub.env.clock().now());
+        self.retry_soon(&mut self.state.lock(), self.ctx.hub.env.clock().now());
     }
 
-    fn hurry(self: &Arc<Self>, state: &mut State, now: Mono) {
+    fn retry_soon(self: &Arc<Self>, state: &mut State, now: Mono) {
         /// Time for the connection to exchange interest.
         const SOON: Duration = Duration::from_millis(250);
         state.link.join(now);
         match state.phase {
-            Phase::Resting(_) | Phase::Asked => {
+            Phase::Backoff(_) | Phase::Requested => {
                 (state.fails, state.asked) = (0, None);
                 self.again(state, now.after(SOON));
             }
@@ -349,7 +349,7 @@ impl Origin {
             return;
         }
         if state.link.note(self.account.has_interest(self.delete_subject().as_bytes())) {
-            self.hurry(state, now);
+            self.retry_soon(state, now);
         }
         let next = now.after(link::POLL + self.spread(state));
         self.arm(state, next);
@@ -361,18 +361,16 @@ impl Origin {
         state.link.timeout(asked, usual)
     }
 
-    /// Notes that the consumer is lost. In a cluster, the same crash may have taken the leader that
-    /// has to answer the next request.
-    fn note_loss(&self, state: &mut State, now: Mono) {
-        if self.source.external.is_none() && self.ctx.is_clustered() {
-            state.link.lose(now);
-        }
+    /// Whether the origin is in this cluster. What has ended its consumer may then have taken the
+    /// leader that has to answer the next request.
+    fn is_in_cluster(&self) -> bool {
+        self.source.external.is_none() && self.ctx.is_clustered()
     }
 
     /// Schedules another consumer request, with backoff.
     fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
-        if state.phase == Phase::Following {
-            self.note_loss(state, now);
+        if state.phase == Phase::Following && self.is_in_cluster() {
+            state.link.lose(now);
         }
         if state.link.is_starting(now) {
             state.fails = 0;
@@ -382,8 +380,9 @@ impl Origin {
         if state.phase != Phase::Following {
             backoff += self.spread(state);
         }
-        let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
-        state.phase = Phase::Resting(at);
+        let earliest = state.asked.map_or(now, |asked| state.link.next_request(asked, PAUSE));
+        let at = earliest.max(now).after(backoff);
+        state.phase = Phase::Backoff(at);
         state.drop_unstored();
         state.features = Features::first(self.is_mirror);
         self.listen(&[]);
@@ -408,7 +407,7 @@ impl Service for Origin {
             let messages = kind.iter().map(Incoming::new);
             // An operator's consumer may still deliver from before its reset, so those messages are
             // dropped.
-            if state.phase == Phase::Asked && self.source.consumer.is_none() {
+            if state.phase == Phase::Requested && self.source.consumer.is_none() {
                 self.keep_early(state, messages);
             } else {
                 state.is_alive = true;
@@ -436,9 +435,9 @@ impl Timed for Origin {
         state.armed = None;
         self.look(state, now);
         match state.phase {
-            Phase::Resting(at) if at <= now => self.request_consumer(state, now, posts),
-            Phase::Resting(at) => self.arm(state, at),
-            Phase::Asked => {
+            Phase::Backoff(at) if at <= now => self.request_consumer(state, now, posts),
+            Phase::Backoff(at) => self.arm(state, at),
+            Phase::Requested => {
                 let asked = state.asked.unwrap_or(now);
                 let late = asked.after(self.timeout(state, asked));
                 if late <= now {

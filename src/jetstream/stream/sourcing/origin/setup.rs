@@ -55,7 +55,7 @@ impl Origin {
         (state.is_unasked, state.is_alive) = (false, false);
         state.progress.restart();
         state.drop_unstored();
-        (state.phase, state.asked) = (Phase::Asked, Some(now));
+        (state.phase, state.asked) = (Phase::Requested, Some(now));
         self.arm(state, now.after(self.timeout(state, now)));
     }
 

@@ -1,9 +1,8 @@
 //! Requests that take a peer out of a stream or consumer. They are refused if no server can replace
 //! it.
 
-use super::{ClusterApi, Decision};
-use crate::jetstream::api::Call;
-use crate::jetstream::common::response::success;
+use super::Call;
+use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup, consumer_replicas};
 use crate::jetstream::plan::reconcile::Departure;
@@ -37,7 +36,8 @@ impl RemoveRequest {
 }
 
 /// `STREAM.PEER.REMOVE.<stream>` and `STREAM.PEER.EVACUATE.<stream>`.
-pub fn replace_stream_peer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
+pub fn replace_stream_peer(call: &Call<'_>) -> Answer {
+    let cluster = call.required_cluster()?;
     let (request, departure) = RemoveRequest::read(call, "JSApiStreamRemovePeerRequest")?;
     cluster.meta.decide(|table| {
         let known =
@@ -47,11 +47,12 @@ pub fn replace_stream_peer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decisi
         let whole = group.filter(|group| group.target().0.len() >= known.stream.replicas());
         Ok(cluster.meta.planner().regroup(known, whole.ok_or(errors::PEER_REMAP)?))
     })?;
-    success().map(Some)
+    success()
 }
 
 /// `CONSUMER.PEER.REMOVE.<stream>.<consumer>` and `CONSUMER.PEER.EVACUATE.<stream>.<consumer>`.
-pub fn replace_consumer_peer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
+pub fn replace_consumer_peer(call: &Call<'_>) -> Answer {
+    let cluster = call.required_cluster()?;
     let (request, departure) = RemoveRequest::read(call, "JSApiConsumerRemovePeerRequest")?;
     cluster.meta.decide(|table| {
         let known =
@@ -70,5 +71,5 @@ pub fn replace_consumer_peer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Deci
             ..consumer.without_request()
         }))])
     })?;
-    success().map(Some)
+    success()
 }

@@ -13,7 +13,7 @@ const STEP_MAX: usize = 64;
 
 /// A consumer under one of its filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Taker {
+pub(super) struct FilterEntry {
     /// The number of the filter.
     filter: u64,
     /// The consumer's id.
@@ -22,11 +22,11 @@ pub(super) struct Taker {
 
 /// The ids of consumers by filter.
 #[derive(Debug, Default)]
-pub(super) struct Takers {
+pub(super) struct FilterIndex {
     last_filter: u64,
     /// The number of each filter that a consumer has.
     filters: GenericSublist<u64>,
-    all: BTreeSet<Taker>,
+    all: BTreeSet<FilterEntry>,
     /// By filter, the consumer at which the last search has ended.
     laggards: BTreeMap<u64, u64>,
     /// How many filters were removed. An updated consumer may be back under another number.
@@ -55,7 +55,7 @@ impl Search {
     }
 }
 
-impl Takers {
+impl FilterIndex {
     /// Adds a filter of a consumer.
     pub fn insert(&mut self, subject: &[u8], id: u64) {
         let filter = self.filters.first_of(subject).copied().unwrap_or_else(|| {
@@ -64,13 +64,13 @@ impl Takers {
             let _ = self.filters.insert(subject, self.last_filter);
             self.last_filter
         });
-        self.all.insert(Taker { filter, id });
+        self.all.insert(FilterEntry { filter, id });
     }
 
     /// Removes a filter of a consumer.
     pub fn remove(&mut self, subject: &[u8], id: u64) {
         let Some(&filter) = self.filters.first_of(subject) else { return };
-        self.all.remove(&Taker { filter, id });
+        self.all.remove(&FilterEntry { filter, id });
         self.removals += 1;
         if self.among(filter, 0..u64::MAX).next().is_none() {
             self.laggards.remove(&filter);
@@ -78,8 +78,10 @@ impl Takers {
         }
     }
 
-    fn among(&self, filter: u64, ids: Range<u64>) -> impl Iterator<Item = Taker> {
-        self.all.range(Taker { filter, id: ids.start }..Taker { filter, id: ids.end }).copied()
+    fn among(&self, filter: u64, ids: Range<u64>) -> impl Iterator<Item = FilterEntry> {
+        self.all
+            .range(FilterEntry { filter, id: ids.start }..FilterEntry { filter, id: ids.end })
+            .copied()
     }
 
     /// Whether any filter matches `subject`.
@@ -90,7 +92,7 @@ impl Takers {
     /// Passes the id of each consumer with a filter that matches `subject` to `f`.
     pub fn for_each_match(&self, subject: &[u8], mut f: impl FnMut(u64)) {
         self.filters.for_each_match(subject, |filter| {
-            self.among(*filter, 0..u64::MAX).for_each(|taker| f(taker.id));
+            self.among(*filter, 0..u64::MAX).for_each(|entry| f(entry.id));
         });
     }
 
@@ -107,7 +109,7 @@ impl Takers {
 
     /// The next consumers of a search, which may be none before it is over. If filters have changed
     /// since it began, they are all consumers of `subject`, so that none is missed.
-    pub fn step(&self, search: &mut Search, subject: &[u8]) -> Vec<Taker> {
+    pub fn step(&self, search: &mut Search, subject: &[u8]) -> Vec<FilterEntry> {
         if search.removals != self.removals {
             search.walks.clear();
             let mut all = Vec::new();
@@ -124,9 +126,9 @@ impl Takers {
     }
 
     /// Notes the consumer that has ended a search.
-    pub fn found(&mut self, taker: Taker) {
-        if self.all.contains(&taker) {
-            self.laggards.insert(taker.filter, taker.id);
+    pub fn found(&mut self, entry: FilterEntry) {
+        if self.all.contains(&entry) {
+            self.laggards.insert(entry.filter, entry.id);
         }
     }
 }
@@ -135,38 +137,38 @@ impl Takers {
 mod tests {
     use super::*;
 
-    fn all(takers: &Takers, subject: &[u8]) -> Vec<Taker> {
-        let (mut search, mut all) = (takers.search(subject), Vec::new());
+    fn all(index: &FilterIndex, subject: &[u8]) -> Vec<FilterEntry> {
+        let (mut search, mut all) = (index.search(subject), Vec::new());
         while !search.is_over() {
-            all.extend(takers.step(&mut search, subject));
+            all.extend(index.step(&mut search, subject));
         }
         all
     }
 
     #[test]
     fn a_search_meets_a_consumer_that_is_updated_meanwhile() {
-        let mut takers = Takers::default();
-        takers.insert(b"a.1", 7);
-        let mut search = takers.search(b"a.1");
-        takers.remove(b"a.1", 7);
-        takers.insert(b"a.*", 7);
-        let found = takers.step(&mut search, b"a.1");
-        assert!(found.iter().map(|taker| taker.id).eq([7]) && search.is_over());
+        let mut index = FilterIndex::default();
+        index.insert(b"a.1", 7);
+        let mut search = index.search(b"a.1");
+        index.remove(b"a.1", 7);
+        index.insert(b"a.*", 7);
+        let found = index.step(&mut search, b"a.1");
+        assert!(found.iter().map(|entry| entry.id).eq([7]) && search.is_over());
     }
 
     #[test]
     fn a_search_meets_each_consumer_of_the_subject_once_wherever_it_begins() {
-        let (mut takers, filters) = (Takers::default(), [&b"a.*"[..], b">", b"b"]);
-        (1..=300).for_each(|id| takers.insert(filters[id as usize % 3], id));
-        for laggard in all(&takers, b"a.1") {
-            takers.found(laggard);
-            let mut ids: Vec<_> = all(&takers, b"a.1").iter().map(|taker| taker.id).collect();
+        let (mut index, filters) = (FilterIndex::default(), [&b"a.*"[..], b">", b"b"]);
+        (1..=300).for_each(|id| index.insert(filters[id as usize % 3], id));
+        for laggard in all(&index, b"a.1") {
+            index.found(laggard);
+            let mut ids: Vec<_> = all(&index, b"a.1").iter().map(|entry| entry.id).collect();
             assert!(ids[..2].contains(&laggard.id));
             ids.sort_unstable();
             assert!(ids.into_iter().eq((1..=300).filter(|id| id % 3 != 2)));
         }
-        (1..=300).for_each(|id| takers.remove(filters[id as usize % 3], id));
-        assert!(takers.search(b"a.1").is_over() && !takers.has_interest(b"b"));
-        assert!(takers.filters.is_empty() && takers.laggards.is_empty());
+        (1..=300).for_each(|id| index.remove(filters[id as usize % 3], id));
+        assert!(index.search(b"a.1").is_over() && !index.has_interest(b"b"));
+        assert!(index.filters.is_empty() && index.laggards.is_empty());
     }
 }

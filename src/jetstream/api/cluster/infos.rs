@@ -1,13 +1,12 @@
-//! Lists of the streams and consumers on all servers.
+//! Collects the infos of a page of streams or consumers from their leaders.
 
-use super::{ClusterApi, Decision};
+use super::ClusterApi;
 use crate::base::json;
-use crate::jetstream::api::lists::{self, Missing};
-use crate::jetstream::api::{Call, account};
-use crate::jetstream::errors;
+use crate::jetstream::api::lists::{Missing, Page};
 use crate::jetstream::group::requests::REPLY_TIMEOUT;
-use crate::jetstream::plan::assignment::{Assigned, RaftGroup, consumer_replicas};
+use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::offline::Offline;
+use crate::model::StreamConfig;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,18 +87,12 @@ impl Listing {
     }
 }
 
-/// `STREAM.NAMES`.
-pub fn name_streams(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let streams =
-        cluster.meta.read_proposed_table(|table| table.configs(&call.account.account.name))?;
-    lists::name_streams(call, streams).map(Some)
-}
-
-/// `STREAM.LIST`.
-pub fn streams(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let account = &call.account.account.name;
-    let streams = cluster.meta.read_proposed_table(|table| table.configs(account))?;
-    let (page, streams) = lists::streams_to_list(call, streams)?;
+/// The infos of these streams.
+pub fn of_streams(
+    cluster: &Arc<ClusterApi>,
+    account: &str,
+    streams: &[Arc<StreamConfig>],
+) -> impl Future<Output = (Vec<Box<RawValue>>, Missing)> + use<> {
     let assigned: Vec<_> = cluster.read_latest_table(|table| {
         streams.iter().filter_map(|stream| table.get(account, &stream.name).cloned()).collect()
     });
@@ -108,58 +101,24 @@ pub fn streams(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
         let offline = Offline::assigned(one).map(|offline| offline.reason);
         listing.add(cluster, &one.stream.config.name, &one.stream.group, offline);
     }
-    let infos = listing.collect(cluster.clone(), format!("$JSC.SI.{account}"));
-    call.answer_after(infos, |_, (infos, missing)| lists::list_streams(page, infos, missing))
-        .map(Some)
+    listing.collect(cluster.clone(), format!("$JSC.SI.{account}"))
 }
 
-/// The sorted names of a stream's assigned consumers.
-fn consumers_of(
+/// The infos of as many of these consumers as fit into `page`.
+pub fn of_consumers(
     cluster: &Arc<ClusterApi>,
-    call: &Call<'_>,
+    account: &str,
     stream: &str,
-) -> Result<Vec<String>, errors::ApiError> {
-    cluster.meta.read_proposed_table(|table| {
-        let known = table.get(&call.account.account.name, stream);
-        let known = known.ok_or(errors::STREAM_NOT_FOUND)?;
-        Ok(known.consumers.keys().cloned().collect())
-    })?
-}
-
-/// `CONSUMER.NAMES.<stream>`.
-pub fn name_consumers(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    lists::name_consumers(call, consumers_of(cluster, call, &call.name(2))?).map(Some)
-}
-
-/// `CONSUMER.LIST.<stream>`.
-pub fn consumers(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let (account, stream) = (&call.account.account.name, call.name(2));
-    let (mut page, names) = lists::consumers_to_list(call, consumers_of(cluster, call, &stream)?)?;
+    names: &[String],
+    page: &mut Page,
+) -> impl Future<Output = (Vec<Box<RawValue>>, Missing)> + use<> {
     let mut assigned: Vec<_> = cluster.read_latest_table(|table| {
-        names.iter().filter_map(|name| table.consumer(account, &stream, name).cloned()).collect()
+        names.iter().filter_map(|name| table.consumer(account, stream, name).cloned()).collect()
     });
     page.shorten(&mut assigned, |one| one.written.get().len());
     let mut listing = Listing::default();
     for one in &assigned {
         listing.add(cluster, &one.name, &one.group, Offline::consumer_reason(one));
     }
-    let infos = listing.collect(cluster.clone(), format!("$JSC.CI.{account}.{stream}"));
-    call.answer_after(infos, |_, (infos, missing)| lists::list_consumers(page, infos, missing))
-        .map(Some)
-}
-
-/// `INFO`.
-pub fn account_info(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
-    let name = &call.account.account.name;
-    let used = |one: &Assigned| account::Used {
-        config: one.stream.config.clone(),
-        consumers: one
-            .consumers
-            .values()
-            .map(|consumer| consumer_replicas(&consumer.config, &one.stream.config))
-            .collect(),
-    };
-    let streams: Vec<_> =
-        cluster.meta.read_proposed_table(|table| table.of_account(name).map(used).collect())?;
-    Ok(Some(account::describe(call, &streams)))
+    listing.collect(cluster.clone(), format!("$JSC.CI.{account}.{stream}"))
 }

@@ -1,7 +1,7 @@
 //! The leader of a stream or consumer hands over to another server of the group.
 
-use super::ClusterApi;
-use crate::jetstream::api::Call;
+use super::Call;
+use super::cluster::ClusterApi;
 use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
@@ -19,26 +19,27 @@ pub struct StepDownRequest {
 
 /// `STREAM.LEADER.STEPDOWN.<stream>`.
 pub fn stream_step_down(call: &Call<'_>) -> Answer {
-    let cluster = ClusterApi::of(&call.account.ctx).ok_or(errors::CLUSTER_REQUIRED)?;
+    let cluster = call.required_cluster()?;
     let stream = call.account.stream(&call.name(3))?;
-    cluster.step_down(stream.replica().and_then(|replica| replica.group()), call)
+    let group = stream.replica().and_then(|replica| replica.group());
+    cluster.step_down(group, call, "stream_leader_stepdown")
 }
 
 /// `CONSUMER.LEADER.STEPDOWN.<stream>.<consumer>`.
 pub fn consumer_step_down(call: &Call<'_>) -> Answer {
-    let cluster = ClusterApi::of(&call.account.ctx).ok_or(errors::CLUSTER_REQUIRED)?;
+    let cluster = call.required_cluster()?;
     let consumer = call.account.stream(&call.name(3))?.consumer(&call.name(4))?;
-    cluster.step_down(consumer.replica().and_then(|replica| replica.group()), call)
+    let group = consumer.replica().and_then(|replica| replica.group());
+    cluster.step_down(group, call, "consumer_leader_stepdown")
 }
 
 impl ClusterApi {
-    fn step_down(&self, group: Option<Arc<Group>>, call: &Call<'_>) -> Answer {
+    fn step_down(&self, group: Option<Arc<Group>>, call: &Call<'_>, kind: &'static str) -> Answer {
         // An unreplicated asset has no peer to hand over to.
         let Some(group) = group else { return success() };
         let request: StepDownRequest = call.optional_body()?;
         let next = request.placement.map(|wanted| self.successor(&group, &wanted)).transpose()?;
-        group.step_down(next);
-        success()
+        call.answer_with_quorum(kind, || Ok(((), group.hand_over(next))), |_, ()| success())
     }
 
     /// Picks the group's next leader according to the requested placement.

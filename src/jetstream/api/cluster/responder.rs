@@ -1,0 +1,217 @@
+//! Picks the server that handles a request. Every server gets it, and decides for itself.
+
+use super::ClusterApi;
+use crate::jetstream::api::consumers::CreateConsumerRequest;
+use crate::jetstream::api::{Call, Outcome, Place, Role};
+use crate::jetstream::consumer::StreamExt;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::group::ReplicaLifecycle;
+use crate::jetstream::plan::assignment::RaftGroup;
+use crate::jetstream::plan::consumer_config;
+use crate::jetstream::plan::table::Table;
+
+impl ClusterApi {
+    /// Why this server handles a request.
+    ///
+    /// # Errors
+    /// The request's outcome, if it does not.
+    pub(super) fn role(&self, call: &Call<'_>, place: Place) -> Result<Role, Outcome> {
+        match place {
+            Place::Meta => self.meta_role(),
+            Place::MetaOrOrigin => match self.origin(call).map(|name| call.account.stream(&name)) {
+                None => self.meta_role(),
+                Some(Ok(stream)) if stream.leads() => Ok(Role::Origin),
+                // A source waits long for its answer, so it must not get lost in an election.
+                Some(Ok(stream)) if stream.group().is_some_and(|it| it.awaits_leader()) => {
+                    Err(Outcome::Again)
+                }
+                Some(_) => Err(Outcome::Silence),
+            },
+            Place::Stream(at) => match self.check_stream_responder(call, &call.name(at)) {
+                // Without a leader, a replica's view is better than no answer.
+                Err(Outcome::Late(_)) if is_info(call) && is_here(call) => Ok(Role::Replica),
+                checked => checked.map(|()| Role::Leader),
+            },
+            Place::Consumer(at) => {
+                self.check_consumer_responder(call, &call.name(at), &call.name(at + 1))?;
+                Ok(Role::Leader)
+            }
+        }
+    }
+
+    /// Without a meta leader, every server responds "temporarily unavailable".
+    fn meta_role(&self) -> Result<Role, Outcome> {
+        match self.node.is_meta_leader() {
+            true => Ok(Role::MetaLeader),
+            false if self.node.is_leaderless() => Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL)),
+            false if self.node.meta_group().is_some_and(|group| group.awaits_leader()) => {
+                Err(Outcome::Again)
+            }
+            false => Err(Outcome::Silence),
+        }
+    }
+
+    /// The stream's name, if a request creates the ephemeral consumer of a mirror or source. That
+    /// bypasses the meta group, and exists only on the server that led the stream when it began.
+    pub(super) fn origin(&self, call: &Call<'_>) -> Option<String> {
+        let mut decoded = call.new_consumer.borrow_mut();
+        let decoded = decoded.get_or_insert_with(|| CreateConsumerRequest::read(call));
+        let request = decoded.as_ref().ok().filter(|it| it.config.direct)?;
+        let stream = self.read_latest_table(|table| {
+            Some(table.get(&call.account.account.name, &request.stream_name)?.stream.config.clone())
+        })?;
+        // Only the meta leader knows all consumers that count towards a limit.
+        let is_counted = consumer_config::is_counted(&request.config)
+            && consumer_config::is_limited(&stream, &call.account.limits.load());
+        (request.is_transient(stream.retention) && !is_counted).then(|| request.stream_name.clone())
+    }
+
+    /// Checks that this server is the one to respond for a stream.
+    ///
+    /// # Errors
+    /// The request's outcome, if this server does not answer for the stream.
+    fn check_stream_responder(&self, call: &Call<'_>, name: &str) -> Result<(), Outcome> {
+        let account = &call.account.account.name;
+        let find = |table: &Table| table.get(account, name).map(|one| one.stream.group.clone());
+        let group = self.assigned_group(call, find)?;
+        let local = call.account.stream(name);
+        let missing = errors::STREAM_NOT_FOUND;
+        self.check_responder(call, group, missing, errors::STREAM_OFFLINE, || match local {
+            Ok(stream) if stream.leads() => Responder::Here,
+            Ok(stream) => Responder::of(stream.replica().as_ref().map(|it| it.lifecycle())),
+            Err(error) if error == errors::STREAM_NOT_FOUND => Responder::NotOpen,
+            // The stream is offline here; the handler reports why.
+            Err(_) => Responder::Here,
+        })
+    }
+
+    /// As [`ClusterApi::check_stream_responder`], for a consumer.
+    fn check_consumer_responder(
+        &self,
+        call: &Call<'_>,
+        stream: &str,
+        name: &str,
+    ) -> Result<(), Outcome> {
+        let account = &call.account.account.name;
+        let find =
+            |table: &Table| table.consumer(account, stream, name).map(|one| one.group.clone());
+        let group = self.assigned_group(call, find)?;
+        let missing = match self.read_latest_table(|table| table.get(account, stream).is_some()) {
+            true => errors::CONSUMER_NOT_FOUND,
+            false => errors::STREAM_NOT_FOUND,
+        };
+        let local = call.account.stream(stream).and_then(|stream| stream.consumer(name));
+        let unknown = [errors::CONSUMER_NOT_FOUND, errors::STREAM_NOT_FOUND];
+        self.check_responder(call, group, missing, errors::CONSUMER_OFFLINE, || match local {
+            Ok(consumer) if consumer.leads() => Responder::Here,
+            Ok(consumer) => Responder::of(consumer.replica().as_ref().map(|it| it.lifecycle())),
+            Err(error) if unknown.contains(&error) => Responder::NotOpen,
+            Err(_) => Responder::Here,
+        })
+    }
+
+    /// The group of the stream or consumer that `find` looks up.
+    ///
+    /// Clients ask for information to learn whether something exists, so they need an answer while
+    /// another client creates it. Its future leader may not have the assignment yet. The meta leader
+    /// therefore denies it until it is committed, and others wait for the entries that they have.
+    ///
+    /// # Errors
+    /// [`Outcome::Again`], if entries that may assign it are about to be applied.
+    fn assigned_group(
+        &self,
+        call: &Call<'_>,
+        find: impl Fn(&Table) -> Option<RaftGroup>,
+    ) -> Result<Option<RaftGroup>, Outcome> {
+        let found = self.read_latest_table(&find);
+        let Some(meta) = self.node.meta_group().filter(|_| is_info(call)) else { return Ok(found) };
+        let leads = self.node.is_meta_leader();
+        if leads && call.request.was_absent {
+            return Ok(None);
+        }
+        let is_known = if leads {
+            found.is_none() || find(&self.node.table()).is_some()
+        } else {
+            found.is_some()
+        };
+        if is_known {
+            return Ok(found);
+        }
+        // The status comes first, so that the table has all that it counts as applied.
+        let status = meta.status();
+        let awaited = if leads { status.commit } else { status.last.1 };
+        match find(&self.node.table()) {
+            None if status.leader.is_some() && status.applied < awaited => Err(Outcome::Again),
+            applied => Ok(applied),
+        }
+    }
+
+    fn check_responder(
+        &self,
+        call: &Call<'_>,
+        group: Option<RaftGroup>,
+        missing: ApiError,
+        offline: ApiError,
+        who: impl FnOnce() -> Responder,
+    ) -> Result<(), Outcome> {
+        let (leads, leaderless) = (self.node.is_meta_leader(), self.node.is_leaderless());
+        match group {
+            None if leads => Err(missing.into()),
+            None if leaderless => Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL)),
+            None if self.node.meta_group().is_some_and(|group| group.awaits_leader()) => {
+                Err(Outcome::Again)
+            }
+            None => Err(Outcome::Silence),
+            Some(group) if leads && self.node.peers().all_offline(&group.peers) => {
+                Err(Outcome::Late(offline))
+            }
+            Some(group) => match who() {
+                Responder::Here => Ok(()),
+                Responder::Soon => Err(Outcome::Again),
+                Responder::NotOpen if !leaderless && group.has(self.node.id) && is_info(call) => {
+                    Err(Outcome::Again)
+                }
+                Responder::Elsewhere | Responder::NotOpen if !leaderless => Err(Outcome::Silence),
+                Responder::Elsewhere | Responder::NotOpen | Responder::Nobody => {
+                    Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL))
+                }
+            },
+        }
+    }
+}
+
+/// The server that answers for a stream or consumer, as far as this one knows.
+enum Responder {
+    Here,
+    Elsewhere,
+    /// It does not run on this server, or not yet.
+    NotOpen,
+    /// A leader is being elected.
+    Soon,
+    /// No leader was elected in time, or the only replica has failed.
+    Nobody,
+}
+
+impl Responder {
+    /// For a replica that does not lead; `None` if it is being opened.
+    fn of(replica: Option<&ReplicaLifecycle>) -> Self {
+        let Some(replica) = replica else { return Self::Soon };
+        match replica.group() {
+            Some(_) if replica.has_failed() => Self::Elsewhere,
+            None if replica.has_failed() => Self::Nobody,
+            Some(group) if group.is_leaderless() => Self::Nobody,
+            Some(group) if !group.awaits_leader() => Self::Elsewhere,
+            _ => Self::Soon,
+        }
+    }
+}
+
+/// Whether the request is `STREAM.INFO` or `CONSUMER.INFO`, which do no harm if two servers answer.
+pub(super) fn is_info(call: &Call<'_>) -> bool {
+    call.name(1) == "INFO"
+}
+
+/// Whether this server runs the stream that a `STREAM.INFO` request names.
+fn is_here(call: &Call<'_>) -> bool {
+    call.account.stream(&call.name(2)).is_ok()
+}

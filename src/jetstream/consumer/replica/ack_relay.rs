@@ -1,0 +1,72 @@
+//! Keeps a consumer's acks during a hand-over, and passes them to the next leader. Most clients ask
+//! for no confirmation, so they would not repeat them.
+
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::batch::Publisher;
+use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, Service, Subscription, service};
+use crate::jetstream::consumer::no_responders;
+use crate::jetstream::group::HandOver;
+use std::sync::{Arc, Weak};
+
+/// The most bytes of acks that are kept.
+const KEPT_MAX: usize = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct AckRelay {
+    hub: Arc<Hub>,
+    account: Arc<Account>,
+    endpoint: Arc<Endpoint>,
+    subs: Vec<Arc<Subscription>>,
+    kept: Mutex<Posts>,
+}
+
+impl AckRelay {
+    /// Subscribes to the same subjects as `acks`.
+    pub fn start(hub: &Arc<Hub>, account: &Arc<Account>, acks: &[Arc<Subscription>]) -> Arc<Self> {
+        let relay = Arc::new_cyclic(|me: &Weak<Self>| {
+            let endpoint = service::endpoint(hub, me.clone());
+            let copy = |sub: &Arc<Subscription>| {
+                Arc::new(Subscription::new(Arc::downgrade(&endpoint), sub.subject(), b"", b"ack"))
+            };
+            let (subs, kept) = (acks.iter().map(copy).collect(), Posts::default());
+            let kept = Mutex::new(Rank::Consumer, kept);
+            Self { hub: hub.clone(), account: account.clone(), endpoint, subs, kept }
+        });
+        // Cannot fail: the consumer has subscribed to these subjects.
+        relay.subs.iter().for_each(|sub| _ = account.sublist.insert(sub.clone()));
+        relay
+    }
+
+    /// Once the next leader has subscribed, unsubscribes and publishes the acks.
+    pub async fn pass_on(&self, hand_over: &HandOver, stream: &str, consumer: &str) {
+        let (sublist, prefix) = (&self.account.sublist, format!("$JS.ACK.{stream}.{consumer}."));
+        let any_ack = format!("{prefix}1.1.1.1.1");
+        let is_leaders = |sub: &Arc<Subscription>| {
+            sub.subject().starts_with(prefix.as_bytes())
+                && !self.subs.iter().any(|own| Arc::ptr_eq(own, sub))
+        };
+        hand_over.await_successor(|| sublist.find(any_ack.as_bytes(), is_leaders).is_some()).await;
+        // This gives the other servers time to learn of that subscription, too.
+        hand_over.flush(&self.account).await;
+        self.subs.iter().for_each(|sub| sublist.withdraw(sub));
+        hand_over.flush(&self.account).await;
+        sublist.remove_batch(&self.subs);
+        let kept = std::mem::take(&mut *self.kept.lock());
+        service::publish(&self.hub, &self.endpoint, |posts| posts.append(kept));
+    }
+}
+
+impl Service for AckRelay {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
+        let (account, mut kept) = (&self.account, self.kept.lock());
+        for &Arrival { to, subject, reply, payload, .. } in arrivals {
+            // The next leader may get an ack directly, too, and these would deliver twice.
+            let delivers = payload.starts_with(b"-NAK") || payload.starts_with(b"+NXT");
+            if delivers || kept.bytes() + payload.len() > KEPT_MAX {
+                no_responders(account, subject, reply, posts);
+            } else {
+                kept.post_unmapped(&Post { account, to, subject, reply, headers: b"", payload });
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! A consumer's part in a planned hand-over: it sends the deliveries that it has proposed, and leaves
+//! pull requests and later acks to the next leader.
+
+use super::Replica;
+use super::ack_relay::AckRelay;
+use crate::jetstream::group::HandOver;
+
+impl Replica {
+    /// Ends early, with `None`, if the replica no longer leads.
+    pub(super) async fn drain_requests(&self, hand_over: &HandOver) -> Option<()> {
+        let consumer = self.consumer.upgrade()?;
+        let stream = consumer.stream.upgrade()?;
+        let account = stream.account.upgrade()?.account.clone();
+        let lock = || Some(self.leading.lock()).filter(|_| self.lifecycle.leads_until(hand_over));
+        let takes_acks = consumer.state.lock().core.acknowledges();
+        let acks = {
+            let _leading = lock()?;
+            let subs = self.subs.lock().clone();
+            let (acks, others): (Vec<_>, Vec<_>) = subs
+                .into_iter()
+                .partition(|it| takes_acks && it.subject().starts_with(b"$JS.ACK."));
+            others.iter().for_each(|sub| account.sublist.withdraw(sub));
+            acks
+        };
+        hand_over.flush(&account).await;
+        let relay = {
+            let _leading = lock()?;
+            let relay = takes_acks.then(|| AckRelay::start(&consumer.ctx.hub, &account, &acks));
+            // The subscriptions stay open for messages that have matched them already.
+            let subs = std::mem::take(&mut *self.subs.lock());
+            account.sublist.remove_batch(&subs);
+            relay
+        };
+        hand_over.await_idle(|| consumer.state.lock().requests.is_empty()).await;
+        let hold = consumer.hold();
+        consumer.propose_requests_again();
+        hand_over.await_applied().await;
+        hand_over.transfer();
+        hand_over.await_idle(|| !self.lifecycle.leads_until(hand_over)).await;
+        drop(hold);
+        relay?.pass_on(hand_over, &stream.name, &consumer.name).await;
+        Some(())
+    }
+}

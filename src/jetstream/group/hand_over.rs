@@ -1,0 +1,166 @@
+//! A planned change of the leader, which leaves no request without an answer.
+//!
+//! The owner withdraws its interest, takes what other servers have sent until then, and
+//! unsubscribes. Once its proposals are committed and answered, the leadership is transferred.
+//! Meanwhile clients get "no responders", and retry. Each wait is short; what outlasts it is lost
+//! as in a crash.
+
+use super::Group;
+use crate::broker::Account;
+use crate::jetstream::common::request::CededTerm;
+use crate::raft::wire::PeerId;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// The longest wait for each step before the transfer.
+const DRAIN_MAX: Duration = Duration::from_millis(200);
+/// The longest wait for the next leader.
+const ELECTION_MAX: Duration = Duration::from_secs(1);
+/// How long after its start a hand-over may concern a request that has waited in a queue.
+const CEDED_FOR: Duration = Duration::from_secs(3);
+/// The polling interval. It also lets other threads deliver the messages that they have matched.
+const POLL: Duration = Duration::from_millis(4);
+
+/// An owner's part in a hand-over.
+pub type Drain<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
+/// What the callers of [`Group::hand_over`] have asked for in one term.
+pub(super) struct Requested {
+    term: u64,
+    preferred: Option<PeerId>,
+    callers: Vec<oneshot::Sender<()>>,
+}
+
+/// A hand-over in progress.
+#[derive(Debug)]
+pub struct HandOver {
+    pub(super) group: Arc<Group>,
+    /// The term that it ends.
+    pub(super) term: u64,
+}
+
+impl Group {
+    /// Like [`Group::step_down`], after the owner has answered its requests. A call during a hand-over
+    /// joins it. The result completes at the transfer; `None` if this member does not lead.
+    pub fn hand_over(self: &Arc<Self>, preferred: Option<PeerId>) -> Option<oneshot::Receiver<()>> {
+        let mut state = self.state.lock();
+        let term = (state.core.is_leader() && state.log.is_some()).then(|| state.core.term())?;
+        let (caller, transferred) = oneshot::channel();
+        if let Some(requested) = state.hand_over.as_mut().filter(|it| it.term == term) {
+            requested.preferred = preferred.or(requested.preferred);
+            requested.callers.push(caller);
+        } else {
+            state.hand_over = Some(Box::new(Requested { term, preferred, callers: vec![caller] }));
+            let (group, since) = (self.name.clone(), self.ctx.hub.env.clock().now());
+            *self.ceded.lock() = Some(Arc::new(CededTerm { group, term, since }));
+            drop(state);
+            self.ctx.tasks.spawn_blocking_task(HandOver { group: self.clone(), term }.run());
+        }
+        Some(transferred)
+    }
+
+    /// Hands over, and never leads again.
+    pub fn resign(self: &Arc<Self>) {
+        self.drive_outside_delivery(|state, now| state.core.set_observer(now, true));
+        self.hand_over(None);
+    }
+
+    /// Whether a hand-over ends the current term, so that the owner must not subscribe again.
+    pub fn is_draining(&self) -> bool {
+        let state = self.state.lock();
+        state.hand_over.as_ref().is_some_and(|requested| requested.term == state.core.term())
+    }
+
+    /// The term that this member is handing over or has just handed over, unless it leads again.
+    pub fn ceded_term(&self) -> Option<Arc<CededTerm>> {
+        let ceded = self.ceded.lock().clone()?;
+        let is_recent = self.ctx.hub.env.clock().now().since(ceded.since) < CEDED_FOR;
+        (is_recent && self.led_term().is_none_or(|term| term == ceded.term)).then_some(ceded)
+    }
+
+    /// Whether API requests wait here for the next leader.
+    fn holds_requests(&self) -> bool {
+        self.ceded.lock().as_ref().is_some_and(|ceded| Arc::strong_count(ceded) > 1)
+    }
+
+    /// Whether a hand-over still needs this server.
+    pub fn is_handing_over(&self) -> bool {
+        let successor = self.state.lock().core.handing_over_to();
+        successor.is_some_and(|peer| self.is_online(peer)) || self.state.lock().hand_over.is_some()
+    }
+
+    /// A server in lame duck mode counts as offline.
+    fn is_online(&self, peer: PeerId) -> bool {
+        self.node.upgrade().and_then(|node| node.peers().get(peer)).is_none_or(|it| !it.offline)
+    }
+
+    /// The members that could lead next.
+    fn successors(&self) -> Vec<PeerId> {
+        let mut peers = self.responsive_peers(&self.peers());
+        peers.retain(|peer| *peer != self.ctx.peer_id() && self.is_online(*peer));
+        peers
+    }
+}
+
+impl HandOver {
+    async fn run(self) {
+        let group = &self.group;
+        if let Some(owner) = group.owner.upgrade().filter(|_| !group.successors().is_empty()) {
+            owner.drain(&self).await;
+        }
+        self.transfer();
+        self.await_successor(|| group.leader().is_some() && !group.holds_requests()).await;
+        group.state.lock().hand_over.take_if(|requested| requested.term == self.term);
+    }
+
+    /// Waits until what other servers have sent in `account` so far has been delivered.
+    pub async fn flush(&self, account: &Account) {
+        let clock = self.group.ctx.hub.env.clock();
+        clock.timeout(DRAIN_MAX, account.sublist.flush_routes()).await;
+        clock.sleep(POLL).await;
+    }
+
+    /// Waits until the owner, which has just unsubscribed, has worked off its queues.
+    pub async fn await_idle(&self, is_idle: impl Fn() -> bool) {
+        self.group.ctx.hub.env.clock().sleep(POLL).await;
+        self.poll(DRAIN_MAX, is_idle).await;
+    }
+
+    /// Waits until the owner has applied all that is proposed by now.
+    pub async fn await_applied(&self) {
+        let state = &self.group.state;
+        let last = state.lock().core.last().index;
+        self.poll(DRAIN_MAX, || state.lock().core.applied() >= last).await;
+    }
+
+    /// Transfers the leadership, unless it has ended already.
+    pub fn transfer(&self) {
+        let (group, successors) = (&self.group, self.group.successors());
+        group.drive_outside_delivery(|state, now| {
+            let preferred = state.hand_over.as_ref().and_then(|requested| requested.preferred);
+            // A server that has just returned may still count as offline.
+            let fits = |peer| {
+                successors.is_empty() || successors.contains(&peer) || preferred == Some(peer)
+            };
+            (state.core.term() == self.term).then(|| state.core.step_down(now, preferred, fits))
+        });
+        if let Some(own) = group.state.lock().hand_over.as_mut().filter(|it| it.term == self.term) {
+            own.callers.drain(..).for_each(|caller| _ = caller.send(()));
+        }
+    }
+
+    /// Waits until the next leader is ready, if there can be one.
+    pub async fn await_successor(&self, is_ready: impl Fn() -> bool) {
+        self.poll(ELECTION_MAX, || is_ready() || self.group.successors().is_empty()).await;
+    }
+
+    async fn poll(&self, limit: Duration, is_done: impl Fn() -> bool) {
+        let (ctx, clock) = (&self.group.ctx, self.group.ctx.hub.env.clock());
+        let end = clock.now().after(limit);
+        while !is_done() && clock.now() < end && !ctx.tasks.is_cancelled() {
+            clock.sleep(POLL).await;
+        }
+    }
+}

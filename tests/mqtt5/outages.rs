@@ -1,0 +1,105 @@
+//! Wills and the order of messages while JetStream does not answer. The tests take its subjects
+//! away, and play the other server of a cluster.
+
+use crate::client::Hello;
+use crate::kit::{Client, eventually};
+use crate::packets::*;
+use crate::{Broker, USERS};
+use serde_json::{Value, json};
+
+fn set_subject(nats: &mut Client, stream: &str, subject: &str) {
+    let mut config = nats.api_ok(&format!("STREAM.INFO.{stream}"), &Value::Null)["config"].take();
+    config["subjects"] = json!([subject]);
+    nats.api_ok(&format!("STREAM.UPDATE.{stream}"), &config);
+}
+
+/// Connects a client with this will, and writes its record as a server that adopts the session
+/// would. `$MQTT_msgs` is unavailable until the connection has ended. Returns a NATS client.
+fn adopt(broker: &Broker, will: Message, change: impl Fn(&mut Value)) -> Client {
+    let mut nats = broker.client("all");
+    let records = nats.subscribe("$MQTT.sess.*");
+    nats.flush();
+    let device = Hello::new("device").keep(600).will(will).connect(broker);
+    let stored = nats.next(records);
+    let (hash, mut record) = (stored.subject.rsplit('.').next().unwrap(), stored.json());
+    change(&mut record);
+    set_subject(&mut nats, "$MQTT_msgs", "away");
+    let reply = format!("$MQTT.JSA.other.SP.{hash}.rs-1");
+    nats.publish(&stored.subject, &reply, "", record.to_string());
+    assert_eq!(device.dismissal(), 0x8e);
+    set_subject(&mut nats, "$MQTT_msgs", "$MQTT.msgs.>");
+    nats
+}
+
+#[test]
+fn a_will_that_its_server_could_not_store_is_left_to_the_adopter() {
+    let mut broker = Broker::start();
+    let watcher = Hello::new("watcher").keep(600);
+    let mut first = watcher.connect(&broker);
+    first.subscribe("status", 1);
+    first.leave();
+    adopt(&broker, Message::new("status", "offline", 1), |_| {});
+    // The record names this server, so its next run stands in for the adopter.
+    broker.restart();
+    assert_eq!(watcher.connect(&broker).take().payload, "offline");
+}
+
+#[test]
+fn an_adopter_whose_write_takes_effect_late_publishes_the_will() {
+    let broker = Broker::start();
+    let will = Message::new("status", "offline", 0).with(&[long(WILL_DELAY, 1)]);
+    let mut nats = adopt(&broker, will, |record| record["origin"] = json!("other"));
+    let (writes, wills) = (nats.subscribe("$MQTT.sess.*"), nats.subscribe("status"));
+    set_subject(&mut nats, "$MQTT_sess", "away");
+    nats.stretch_patience(4);
+    let write = nats.next(writes);
+    // The other server is back. The write is held until it is repeated, or a whole round has passed.
+    let (pings, mut answered) = (nats.subscribe("$MQTT.JSA.other.PI"), 0);
+    let answer_pings = |nats: &mut Client| {
+        let asked = nats.drain(pings);
+        asked.iter().for_each(|ping| nats.publish(&ping.reply, "", "", ""));
+        asked.len()
+    };
+    eventually("the write has timed out", || {
+        answered += answer_pings(&mut nats);
+        (answered > 1 || !nats.drain(writes).is_empty()).then_some(())
+    });
+    set_subject(&mut nats, "$MQTT_sess", "$MQTT.sess.>");
+    nats.publish(&write.subject, "", &write.headers, &write.body);
+    eventually("the will has come", || {
+        answer_pings(&mut nats);
+        nats.drain(wills).pop()
+    });
+}
+
+/// A server that sends `subjects` to `held.>`, and a session with an unacked and a newer message.
+fn with_unacked(subjects: &str) -> (Broker, Hello) {
+    let mappings = format!("mappings {{ '{subjects}': 'held.>' }}\n{USERS}");
+    let broker = Broker::with("ack_wait: '1h'", &mappings);
+    let hello = Hello::new("device").keep(600);
+    let (mut device, mut writer) = (hello.connect(&broker), broker.device("writer"));
+    device.subscribe("a", 1);
+    writer.publish("a", "unacked", 1);
+    device.message();
+    device.leave();
+    writer.publish("a", "newer", 1);
+    (broker, hello)
+}
+
+#[test]
+fn a_returning_client_is_closed_if_its_consumer_does_not_answer() {
+    let (broker, hello) = with_unacked("$JS.API.CONSUMER.INFO.>");
+    let (first, body) = hello.connect(&broker).read().unwrap();
+    assert_eq!((first, body[0]), (0xe0, 0x80));
+}
+
+#[test]
+fn a_recall_that_is_lost_is_repeated() {
+    let (broker, hello) = with_unacked("$JS.ACK.>");
+    let mut nats = broker.client("all");
+    let naks = nats.subscribe("held.>");
+    nats.flush();
+    let _device = hello.connect(&broker);
+    let (first, second) = (nats.next(naks), nats.next(naks));
+    assert_eq!([first.body, second.body], [b"-NAK"; 2]);
+}
