@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON};
+use crate::cases::server::deployments::{Deployment, Topology};
 use nats_server::base::duration::GoDuration;
 use nats_server::jetstream::metadata::{
     self, Metadata, add_server, copy_level, is_supported, set_consumer_level, set_stream_level,
@@ -19,7 +20,7 @@ crate::cases! {
     library levels_that_stay_stream => ["TestJetStreamCopyStreamMetadata", "TestJetStreamCopyStreamMetadataRemoveDynamicFields"],
     library levels_that_stay_consumer => ["TestJetStreamCopyConsumerMetadata", "TestJetStreamCopyConsumerMetadataRemoveDynamicFields"],
     wire who_answers => ["TestJetStreamSetDynamicStreamMetadata", "TestJetStreamSetDynamicConsumerMetadata", "TestJetStreamSetDynamicConsumerInfoMetadata"],
-    wire levels_that_change => ["TestJetStreamMetadataMutations"],
+    cluster levels_that_change => ["TestJetStreamMetadataMutations"],
     wire levels_that_clients_require => [],
     wire too_high_for_every_request => [
         "TestJetStreamApiErrorOnRequiredApiLevel",
@@ -147,38 +148,49 @@ async fn who_answers(cx: Cx) {
 
 /// What needs a level raises it, and what no longer needs it lowers it.
 async fn levels_that_change(cx: Cx) {
-    let server = cx.server(ON).await;
-    let mut js = Js::new(&server).await;
-    js.raw.send("SUB $JS.EVENT.ADVISORY.CONSUMER.PAUSE.S.C 2\r\n").await;
-    let stream = json!({"name": "S"});
-    let consumer = json!({"stream_name": "S", "config": {"name": "C"}});
-    let until = json!({"pause_until": "2050-01-01T00:00:00Z"});
-    for (subject, request, level) in [
-        ("STREAM.CREATE.S", &stream, "0"),
-        ("STREAM.CREATE.S", &stream, "0"),
-        ("STREAM.UPDATE.S", &stream, "0"),
-        ("STREAM.UPDATE.S", &json!({"name": "S", "allow_msg_ttl": true}), "1"),
-        ("CONSUMER.CREATE.S.C", &consumer, "0"),
-        ("CONSUMER.CREATE.S.C", &consumer, "0"),
-        ("CONSUMER.PAUSE.S.C", &until, "1"),
-        ("CONSUMER.PAUSE.S.C", &Value::Null, "0"),
-    ] {
-        if subject.starts_with("CONSUMER.PAUSE") {
-            let request = if request.is_null() { String::new() } else { request.to_string() };
-            js.send("$JS.API.CONSUMER.PAUSE.S.C", "_R.pause", "", &request).await;
-            // The answer and the advisory, in whichever order.
-            let mut subjects: Vec<_> =
-                js.raw.read_msgs(2).await.into_iter().map(|message| message.subject).collect();
-            subjects.sort();
-            assert_eq!(subjects, ["$JS.EVENT.ADVISORY.CONSUMER.PAUSE.S.C", "_R.pause"]);
-        } else {
-            let answer = js.ask(subject, request.clone()).await;
-            assert_eq!(answer["config"]["metadata"][LEVEL], level, "{subject}");
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::new(site.server()).await;
+        js.raw.send("SUB $JS.EVENT.ADVISORY.CONSUMER.PAUSE.S.C 2\r\n").await;
+        let stream = json!({"name": "S", "num_replicas": site.replicas});
+        let with_ttl = json!({"name": "S", "num_replicas": site.replicas, "allow_msg_ttl": true});
+        let scaled = |replicas: u8| {
+            let config = json!({"durable_name": "C", "num_replicas": replicas});
+            json!({"stream_name": "S", "config": config})
+        };
+        let consumer = scaled(site.replicas);
+        let until = json!({"pause_until": "2050-01-01T00:00:00Z"});
+        for (subject, request, level) in [
+            ("STREAM.CREATE.S", &stream, "0"),
+            ("STREAM.CREATE.S", &stream, "0"),
+            ("STREAM.UPDATE.S", &stream, "0"),
+            ("STREAM.UPDATE.S", &with_ttl, "1"),
+            ("CONSUMER.CREATE.S.C", &consumer, "0"),
+            ("CONSUMER.CREATE.S.C", &consumer, "0"),
+            ("CONSUMER.PAUSE.S.C", &until, "1"),
+            ("CONSUMER.PAUSE.S.C", &Value::Null, "0"),
+            ("CONSUMER.CREATE.S.C", &scaled(1), "0"),
+            ("CONSUMER.CREATE.S.C", &consumer, "0"),
+        ] {
+            if subject.starts_with("CONSUMER.PAUSE") {
+                let request = if request.is_null() { String::new() } else { request.to_string() };
+                js.send("$JS.API.CONSUMER.PAUSE.S.C", "_R.pause", "", &request).await;
+                // The answer and the advisory, in whichever order.
+                let mut subjects: Vec<_> =
+                    js.raw.read_msgs(2).await.into_iter().map(|message| message.subject).collect();
+                subjects.sort();
+                assert_eq!(subjects, ["$JS.EVENT.ADVISORY.CONSUMER.PAUSE.S.C", "_R.pause"]);
+            } else {
+                let answer = js.ask(subject, request.clone()).await;
+                assert_eq!(answer["config"]["metadata"][LEVEL], level, "{subject}");
+            }
+            site.settle().await;
+            let kind =
+                if subject.starts_with("STREAM") { "STREAM.INFO.S" } else { "CONSUMER.INFO.S.C" };
+            let info =
+                site.client.await_answer(kind, |info| info["cluster"]["desired"].is_null()).await;
+            assert_eq!(info["config"]["metadata"][LEVEL], level, "{subject}");
         }
-        let kind =
-            if subject.starts_with("STREAM") { "STREAM.INFO.S" } else { "CONSUMER.INFO.S.C" };
-        let info = js.ask(kind, Value::Null).await;
-        assert_eq!(info["config"]["metadata"][LEVEL], level, "{subject}");
     }
 }
 

@@ -17,6 +17,7 @@ mod client_proxyproto;
 mod closed_conns;
 mod cluster_loads;
 mod config_check;
+mod deployments;
 mod dirstore;
 mod errors;
 mod events;

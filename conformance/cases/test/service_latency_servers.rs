@@ -21,6 +21,10 @@ crate::cases! {
     cluster failures_on_any_server => ["TestServiceLatencyFailureReportingMultipleServers"],
     cluster requesters_leave_nothing_behind => ["TestServiceLatencyNoSubsLeak"],
     cluster measured_by_claims => ["TestServiceLatencyWithJWT", "server/jwt_test.go::TestJWTHeader"],
+    cluster both_on_one_of_several_servers => ["TestServiceLatencySingleServerConnect", "TestServiceLatencyAdjustNegativeLatencyValues"],
+    cluster sampled_over_a_route => ["TestServiceLatencySampling"],
+    cluster two_answers_over_a_route => ["TestServiceLatencyDoubleResponse"],
+    cluster requesters_share_details_from_any_server => ["TestServiceLatencyRequestorSharesDetailedInfo"],
     cluster with_the_other_implementation => [],
     cluster behind_a_leaf_node => [],
     better behind_a_leaf_node_without_the_system_account => "latency-behind-leaf",
@@ -254,4 +258,63 @@ async fn behind_a_leaf_node_without_the_system_account(cx: Cx) {
         metric["responder"]["kind"] == "Leafnode" && time(&metric["total"]) >= WORK,
         "{metric}"
     );
+}
+
+async fn both_on_one_of_several_servers(cx: Cx) {
+    let servers = sites::start([&cx; 3], ACCOUNTS, &[]).await;
+    let mut service = service(&servers[0], &servers.each_ref()).await;
+    for work in [WORK].into_iter().chain([Duration::ZERO; 20]) {
+        let mut requester = enter(&servers[0], "bar").await;
+        let metric = measure(&mut requester, &mut service, work, "A1").await;
+        assert_eq!(metric["responder"]["name"], "meter");
+    }
+}
+
+async fn sampled_over_a_route(cx: Cx) {
+    let accounts = ACCOUNTS.replace("results", "{sampling: 50%, subject: sampled}");
+    let servers = sites::start([&cx; 3], &accounts, &[]).await;
+    let mut results = subscribed(enter(&servers[0], "foo").await, &["sampled"]).await;
+    let mut service = service(&servers[0], &servers.each_ref()).await;
+    let mut requester = Asker::new(&servers[1], "bar").await;
+    for _ in 0..400 {
+        requester.send("usage", "").await;
+        let request = service.read_msg().await;
+        answer(&mut service, &request, "ok").await;
+        requester.raw.read_msg().await;
+    }
+    let mut measured = results.read_msgs(140).await.len();
+    results.send("PUB sampled 3\r\nend\r\n").await;
+    while results.read_msg().await.payload != "end" {
+        measured += 1;
+    }
+    assert!(measured < 260, "{measured}");
+}
+
+async fn two_answers_over_a_route(cx: Cx) {
+    let servers = sites::start([&cx; 3], ACCOUNTS, &[]).await;
+    let mut service = service(&servers[0], &servers.each_ref()).await;
+    let mut requester = Asker::new(&servers[1], "bar").await;
+    requester.send("usage", "").await;
+    let request = service.read_msg().await;
+    answer(&mut service, &request, "1").await;
+    answer(&mut service, &request, "2").await;
+    assert_eq!(requester.raw.read_msg().await.payload, "1");
+    assert_eq!(next_json(&mut service).await["status"], 200);
+    service.expect_nothing(Duration::from_millis(250)).await;
+}
+
+async fn requesters_share_details_from_any_server(cx: Cx) {
+    let (private, shared) = ("subject: usage}", "subject: usage}, share: true");
+    let servers = sites::start([&cx; 3], &ACCOUNTS.replace(private, shared), &[]).await;
+    let mut service = service(&servers[0], &servers.each_ref()).await;
+    for (server, name) in servers.iter().zip(["A1", "A2", "B1"]) {
+        let mut requester = enter(server, "bar").await;
+        request(&mut requester, &mut service, WORK).await;
+        let metric = next_json(&mut service).await;
+        for (side, user, at) in [("requestor", "bar", name), ("responder", "foo", "A1")] {
+            let client = &metric[side];
+            assert!(client["user"] == user && client["server"] == at, "{metric}");
+            assert!(client["host"] == "127.0.0.1" && client["id"].is_u64(), "{metric}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ack, refusal};
+use crate::cases::server::deployments::{Deployment, Topology};
 use crate::kit::Server;
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ crate::cases! {
     wire switched_off_and_on => ["TestJetStreamEnableAndDisableAccount"],
     wire never_the_one_of_the_system => ["TestJetStreamCanNotEnableOnSystemAccount"],
     wire without_disk => ["TestJetStreamDisabledLimitsEnforcement"],
-    wire reserve_nothing_by_themselves => ["TestJetStreamUsageNoReservation"],
+    cluster reserve_nothing_by_themselves => ["TestJetStreamUsageNoReservation"],
     wire reached_by_domain => ["TestJetStreamServerDomainConfig"],
     wire purged_by_the_system_account => ["TestJetStreamAccountPurge"],
     wire that_ask_too_much_at_once => [],
@@ -231,17 +232,22 @@ async fn without_disk(cx: Cx) {
 }
 
 async fn reserve_nothing_by_themselves(cx: Cx) {
-    let server = server(&cx, "", &[("A", "jetstream: enabled")]).await;
-    let mut js = join(&server, "A").await;
-    for storage in ["file", "memory"] {
-        js.create(storage, json!({"storage": storage})).await;
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::new(site.server()).await;
+        for storage in ["file", "memory"] {
+            site.create(storage, json!({"storage": storage})).await;
+        }
+        let info = js.ask("INFO", Value::Null).await;
+        assert_eq!((&info["reserved_memory"], &info["reserved_storage"]), (&json!(0), &json!(0)));
+        site.create("MORE", json!({"max_bytes": 4096})).await;
+        site.create("LESS", json!({"max_bytes": 512, "storage": "memory"})).await;
+        let info = js.ask("INFO", Value::Null).await;
+        assert_eq!(
+            (&info["reserved_memory"], &info["reserved_storage"]),
+            (&json!(512), &json!(4096))
+        );
     }
-    let info = js.ask("INFO", Value::Null).await;
-    assert_eq!((&info["reserved_memory"], &info["reserved_storage"]), (&json!(0), &json!(0)));
-    js.create("MORE", json!({"max_bytes": 4096})).await;
-    js.create("LESS", json!({"max_bytes": 512, "storage": "memory"})).await;
-    let info = js.ask("INFO", Value::Null).await;
-    assert_eq!((&info["reserved_memory"], &info["reserved_storage"]), (&json!(512), &json!(4096)));
 }
 
 async fn reached_by_domain(cx: Cx) {

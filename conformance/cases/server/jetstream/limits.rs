@@ -223,17 +223,22 @@ async fn larger_than_the_stream(cx: Cx) {
     }
 }
 
-/// Upstream queues what comes and refuses it when the queue is full. Here who publishes stores it.
+/// Upstream queues what comes and refuses it when the queue is full. Here who publishes stores it,
+/// so messages only queue while a timer works on the stream.
 async fn more_than_a_stream_can_take(cx: Cx) {
     let config =
         "jetstream { store_dir: '{dir}/js', max_buffered_msgs: 1, max_buffered_size: 1kb }";
     let server = cx.server(config).await;
     let mut js = Js::new(&server).await;
     js.create("S", json!({"subjects": ["foo"]})).await;
-    let all: String = (0..5000).map(|_| "PUB foo _R.all 0\r\n\r\n").collect();
-    js.raw.send(all).await;
-    let refused = js.raw.read_msgs(5000).await.into_iter().filter(|answer| {
-        answer.headers.as_deref() == Some("NATS/1.0 429 Too Many Requests\r\n\r\n")
-    });
-    assert_eq!(refused.count() > 0, cx.on_upstream());
+    let mut refused = Vec::new();
+    for _ in 0..5 {
+        js.raw.send("PUB foo _R.all 0\r\n\r\n".repeat(1000)).await;
+        let answers = js.raw.read_msgs(1000).await.into_iter().filter(|answer| {
+            answer.headers.as_deref() == Some("NATS/1.0 429 Too Many Requests\r\n\r\n")
+        });
+        refused.push(answers.count() as u64);
+    }
+    assert!(refused.iter().any(|count| (*count > 0) == cx.on_upstream()), "{refused:?}");
+    assert_eq!(js.extent("S").await[0], 5000 - refused.iter().sum::<u64>());
 }

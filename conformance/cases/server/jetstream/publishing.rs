@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON, ack, refusal};
+use crate::cases::server::deployments::{Deployment, Topology};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ crate::cases! {
     wire under_another_subject => ["TestJetStreamInputTransform"],
     wire with_headers => ["TestJetStreamMsgHeaders"],
     wire replacing_others => ["TestJetStreamRollup"],
-    wire not_from_another_stream => ["TestJetStreamSourceHeaderNotAllowedIfNotSourced"],
+    cluster not_from_another_stream => ["TestJetStreamSourceHeaderNotAllowedIfNotSourced"],
     wire after_a_restart => [],
     not_applicable "TestJetStreamPubAckPerf" => "skipped by upstream; prints how many messages a second are acknowledged, and asserts nothing",
     not_applicable "TestJetStreamPubPerfWithFullStream" => "skipped by upstream; prints how many messages a second are stored in a full stream, and asserts nothing",
@@ -158,11 +159,13 @@ async fn replacing_others(cx: Cx) {
 
 async fn not_from_another_stream(cx: Cx) {
     crate::exercises!("js_errors", "400|10227");
-    let server = cx.server(ON).await;
-    let mut js = Js::new(&server).await;
-    js.create("S", json!({"subjects": ["foo"]})).await;
-    let refused = refusal("S", 400, 10227, "message stream source header is not allowed");
-    assert_eq!(js.publish("foo", "Nats-Stream-Source: bar\r\n", "").await, refused);
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::new(site.server()).await;
+        site.create("S", json!({"subjects": ["foo"]})).await;
+        let refused = refusal("S", 400, 10227, "message stream source header is not allowed");
+        assert_eq!(js.publish("foo", "Nats-Stream-Source: bar\r\n", "").await, refused);
+    }
 }
 
 async fn after_a_restart(cx: Cx) {

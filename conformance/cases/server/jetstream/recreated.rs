@@ -4,14 +4,17 @@ use super::reading::{holds, publish};
 use super::stream_configs::{error, update_refusal};
 use crate::Cx;
 use crate::cases::js::{Js, ON, ack};
+use crate::cases::server::deployments::{Deployment, Topology};
 use crate::kit::eventually;
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 crate::cases! {
     "server/jetstream_test.go",
-    wire mirrors_take_over => ["TestJetStreamPromoteMirrorDeletingOrigin", "TestJetStreamPromoteMirrorUpdatingOrigin"],
+    cluster mirrors_take_over => ["TestJetStreamPromoteMirrorDeletingOrigin", "TestJetStreamPromoteMirrorUpdatingOrigin"],
     wire sources_begin_anew => ["TestJetStreamSourceStreamRecreated", "TestJetStreamSourceStreamRecreatedRespectsStartSeq"],
+    cluster replicated_sources_begin_anew => ["TestJetStreamSourceStreamRecreated", "TestJetStreamSourceStreamRecreatedRespectsStartSeq"],
     better mirrors_tell => "recreated-mirror",
     better empty_at_once => "recreated-at-once",
     wire consumers_that_do_not_fit => ["TestJetStreamDurableStreamMirrorAndSourceIncorrectConsumerConfig"],
@@ -21,40 +24,51 @@ crate::cases! {
 const NOTICED: Duration = Duration::from_secs(40);
 
 async fn mirrors_take_over(cx: Cx) {
-    let server = cx.server(ON).await;
-    let mut js = Js::new(&server).await;
-    for deletes in [true, false] {
-        js.create("O", json!({"subjects": ["foo"]})).await;
-        js.create("M", json!({"mirror": {"name": "O"}})).await;
-        assert_eq!(js.publish("foo", "", "").await, ack("O", 1));
-        holds(&mut js, "M", [1, 1, 1]).await;
-        let promoted = json!({"name": "M", "subjects": ["foo"]});
-        let text = "10065 subjects overlap with an existing stream";
-        assert_eq!(update_refusal(&mut js, promoted.clone()).await, text);
-        if deletes {
-            js.ask("STREAM.DELETE.O", Value::Null).await;
-        } else {
-            js.ask("STREAM.UPDATE.O", json!({"name": "O", "subjects": ["bar"]})).await;
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::new(site.server()).await;
+        site.keep_folders().await;
+        for deletes in [true, false] {
+            site.create("O", json!({"subjects": ["foo"]})).await;
+            site.create("M", json!({"mirror": {"name": "O"}})).await;
+            assert_eq!(js.publish("foo", "", "").await, ack("O", 1));
+            holds(&mut js, "M", [1, 1, 1]).await;
+            let promoted = json!({"name": "M", "subjects": ["foo"], "num_replicas": site.replicas});
+            let text = "10065 subjects overlap with an existing stream";
+            assert_eq!(update_refusal(&mut js, promoted.clone()).await, text);
+            if deletes {
+                site.delete("O").await;
+            } else {
+                site.update("O", json!({"name": "O", "subjects": ["bar"]})).await;
+            }
+            let config = site.update("M", promoted).await["config"].take();
+            assert_eq!((&config["subjects"], &config["mirror"]), (&json!(["foo"]), &Value::Null));
+            assert_eq!(js.ask("STREAM.INFO.M", Value::Null).await["mirror"], Value::Null);
+            // What its origin takes from now on is not its own.
+            if !deletes {
+                assert_eq!(js.publish("bar", "", "").await, ack("O", 2));
+                site.delete("O").await;
+            }
+            assert_eq!(js.publish("foo", "", "").await, ack("M", 2));
+            assert_eq!(js.extent("M").await, [2, 1, 2]);
+            site.delete("M").await;
         }
-        let config = js.ask("STREAM.UPDATE.M", promoted).await["config"].take();
-        assert_eq!((&config["subjects"], &config["mirror"]), (&json!(["foo"]), &Value::Null));
-        assert_eq!(js.ask("STREAM.INFO.M", Value::Null).await["mirror"], Value::Null);
-        // What its origin takes from now on is not its own.
-        if !deletes {
-            assert_eq!(js.publish("bar", "", "").await, ack("O", 2));
-            js.ask("STREAM.DELETE.O", Value::Null).await;
-        }
-        assert_eq!(js.publish("foo", "", "").await, ack("M", 2));
-        assert_eq!(js.extent("M").await, [2, 1, 2]);
-        js.ask("STREAM.DELETE.M", Value::Null).await;
     }
 }
 
 /// A stream of the same name begins at 1 again: what it has is new, although the sequences are not.
 async fn sources_begin_anew(cx: Cx) {
     crate::exercises!("field_statements", "F20");
-    let server = cx.server(ON).await;
-    let mut js = Js::new(&server).await;
+    sources_of_recreated_origins(cx, Topology::Single).await;
+}
+
+async fn replicated_sources_begin_anew(cx: Cx) {
+    sources_of_recreated_origins(cx, Topology::R3).await;
+}
+
+async fn sources_of_recreated_origins(cx: Cx, topology: Topology) {
+    let site = Deployment::start(&cx, topology).await;
+    let mut js = Js::new(site.server()).await;
     let deliver = |name: &str| format!("deliver.{name}");
     // By retention, by whether the consumer is the operator's, and by where the source begins.
     let kinds = [
@@ -62,21 +76,21 @@ async fn sources_begin_anew(cx: Cx) {
         ("INTEREST", "interest", false, 0),
         ("QUEUE", "workqueue", false, 0),
         ("DURABLE", "workqueue", true, 0),
+        ("WANTED", "interest", true, 0),
         ("KEPT", "limits", true, 0),
         ("LATER", "limits", false, 6),
     ];
-    async fn origin(js: &mut Js, name: &str, retention: &str, deliver: Option<String>) {
-        js.create(name, json!({"retention": retention})).await;
+    async fn origin(site: &Deployment, name: &str, retention: &str, deliver: Option<String>) {
+        site.create(name, json!({"retention": retention})).await;
         let Some(deliver) = deliver else { return };
         let config = json!({
             "durable_name": "C", "deliver_subject": deliver, "ack_policy": "flow_control",
             "idle_heartbeat": 1_000_000_000,
         });
-        let request = json!({"stream_name": name, "config": config});
-        js.ask(&format!("CONSUMER.DURABLE.CREATE.{name}.C"), request).await;
+        site.consumer(name, "C", config).await;
     }
-    for (name, retention, durable, start) in kinds {
-        origin(&mut js, name, retention, durable.then(|| deliver(name))).await;
+    join_all(kinds.map(async |(name, retention, durable, start)| {
+        origin(&site, name, retention, durable.then(|| deliver(name))).await;
         let mut source = json!({"name": name});
         if durable {
             source["consumer"] = json!({"name": "C", "deliver_subject": deliver(name)});
@@ -84,12 +98,16 @@ async fn sources_begin_anew(cx: Cx) {
         if start > 0 {
             source["opt_start_seq"] = json!(start);
         }
-        js.create(&format!("OF_{name}"), json!({"sources": [source]})).await;
-    }
+        site.create(&format!("OF_{name}"), json!({"sources": [source]})).await;
+    }))
+    .await;
+    // A cluster counts only assigned consumers, which those of LIMITS and LATER are not.
+    let consumers = kinds.len() - if topology == Topology::Single { 0 } else { 2 };
     // What an interest stream is sent before somebody reads it is gone.
     let all_read = async |js: &mut Js| {
-        let read = async || js.ask("INFO", Value::Null).await["consumers"] == kinds.len();
+        let read = async || js.ask("INFO", Value::Null).await["consumers"] == consumers;
         eventually(NOTICED, read).await;
+        site.settle().await;
     };
     all_read(&mut js).await;
     for (name, ..) in kinds {
@@ -100,10 +118,11 @@ async fn sources_begin_anew(cx: Cx) {
         let (copy, count) = (format!("OF_{name}"), sourced(start));
         eventually(NOTICED, async || js.extent(&copy).await == [count, 1, count]).await;
     }
-    for (name, retention, durable, _) in kinds {
-        js.ask(&format!("STREAM.DELETE.{name}"), Value::Null).await;
-        origin(&mut js, name, retention, durable.then(|| deliver(name))).await;
-    }
+    join_all(kinds.map(async |(name, retention, durable, _)| {
+        site.delete(name).await;
+        origin(&site, name, retention, durable.then(|| deliver(name))).await;
+    }))
+    .await;
     all_read(&mut js).await;
     for (name, ..) in kinds {
         publish(&mut js, name, 10).await;

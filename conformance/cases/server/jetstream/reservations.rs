@@ -2,14 +2,15 @@
 
 use super::stream_configs::{error, made, refusal, update_refusal};
 use crate::Cx;
-use crate::cases::js::{Js, ON};
+use crate::cases::js::Js;
+use crate::cases::server::deployments::{Deployment, Topology};
 use crate::kit::Server;
 use serde_json::{Value, json};
 
 crate::cases! {
     "server/jetstream_test.go",
     wire smaller_by_update => ["TestJetStreamStreamLimitUpdate"],
-    wire given_back => ["TestJetStreamUsageReservationNegativeMaxBytes"],
+    cluster given_back => ["TestJetStreamUsageReservationNegativeMaxBytes"],
     wire up_to_the_last_byte => ["TestJetStreamStorageReservedBytes"],
     wire beyond_all_numbers => ["TestJetStreamCheckBytesLimitsOverflow"],
     wire of_all_accounts_together => ["TestJetStreamSystemLimits"],
@@ -101,19 +102,30 @@ async fn reserved(server: &Server) -> [Value; 2] {
 }
 
 async fn given_back(cx: Cx) {
-    let server = cx.server(ON).await;
-    let mut js = Js::new(&server).await;
-    for (kind, bytes) in
-        [("CREATE", 1024), ("UPDATE", 0), ("UPDATE", 512), ("UPDATE", -1), ("UPDATE", 2048)]
-    {
-        for storage in ["memory", "file"] {
-            let config = json!({"name": storage, "storage": storage, "max_bytes": bytes});
-            js.ask(&format!("STREAM.{kind}.{storage}"), config).await;
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::new(site.server()).await;
+        for (kind, bytes) in
+            [("CREATE", 1024), ("UPDATE", 0), ("UPDATE", 512), ("UPDATE", -1), ("UPDATE", 2048)]
+        {
+            for storage in ["memory", "file"] {
+                let config = json!({
+                    "name": storage, "storage": storage, "max_bytes": bytes,
+                    "num_replicas": site.replicas,
+                });
+                js.ask(&format!("STREAM.{kind}.{storage}"), config).await;
+            }
+            site.settle().await;
+            let expected = json!(bytes.max(0));
+            let info = js.ask("INFO", Value::Null).await;
+            assert_eq!(
+                [&info["reserved_memory"], &info["reserved_storage"]],
+                [&expected, &expected]
+            );
+            for server in site.servers() {
+                assert_eq!(reserved(server).await.each_ref(), [&expected, &expected]);
+            }
         }
-        let expected = json!(bytes.max(0));
-        let info = js.ask("INFO", Value::Null).await;
-        assert_eq!([&info["reserved_memory"], &info["reserved_storage"]], [&expected, &expected]);
-        assert_eq!(reserved(&server).await, [expected.clone(), expected]);
     }
 }
 

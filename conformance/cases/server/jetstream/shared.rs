@@ -3,6 +3,7 @@
 use super::stream_configs::error;
 use crate::Cx;
 use crate::cases::js::{Js, ack};
+use crate::cases::server::deployments::{Deployment, Topology};
 use crate::kit::{PATIENCE, Server, eventually, never};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -15,7 +16,7 @@ crate::cases! {
     wire only_subscribers_count => ["TestJetStreamCrossAccountsDeliverSubjectInterest"],
     wire under_another_subject => ["TestJetStreamImportConsumerStreamSubjectRemapSingle"],
     wire messages_of_others => ["TestJetStreamImportReload"],
-    wire a_reset => ["server/jetstream_consumer_test.go::TestJetStreamConsumerResetResponseAcrossServiceImport"],
+    cluster a_reset => ["server/jetstream_consumer_test.go::TestJetStreamConsumerResetResponseAcrossServiceImport"],
     wire fast_batches => ["server/jetstream_batching_test.go::TestJetStreamFastBatchPublishAccImportExport"],
 }
 
@@ -195,17 +196,28 @@ async fn messages_of_others(cx: Cx) {
 }
 
 async fn a_reset(cx: Cx) {
-    let imports = "{service: {account: JS, subject: '$JS.API.CONSUMER.RESET.S.*'}, to: 'reset.*'}";
-    let exports = "{service: '$JS.API.CONSUMER.RESET.S.*', accounts: [IU]}";
-    let (_server, mut js, mut other) = both(&cx, exports, imports).await;
-    js.create("S", json!({"subjects": ["foo"]})).await;
-    consumer(&mut js, "S", "C", "", "").await;
-    let mut reset = async |request: &str| -> Value {
-        serde_json::from_str(&other.publish("reset.C", "", request).await).expect("JSON")
-    };
-    let answer = reset("").await;
-    assert_eq!((&answer["name"], &answer["reset_seq"]), (&json!("C"), &json!(1)));
-    assert_eq!(reset("{").await["error"]["err_code"], 10025);
+    for topology in [Topology::Single, Topology::R3] {
+        let accounts = "no_auth_user: js
+            accounts {
+                JS { jetstream: enabled, users: [{user: js, password: js}], exports: [
+                    {service: '$JS.API.CONSUMER.RESET.S.*', accounts: [IU]}] }
+                IU { jetstream: enabled, users: [{user: iu, password: iu}], imports: [
+                    {service: {account: JS, subject: '$JS.API.CONSUMER.RESET.S.*'}, to: 'reset.*'}] }
+            }";
+        let site = Deployment::start_with(&cx, topology, "", accounts).await;
+        site.create("S", json!({"subjects": ["foo"]})).await;
+        site.consumer("S", "C", json!({})).await;
+        // One of the servers leads the consumer.
+        for server in site.servers() {
+            let mut other = user(server, "iu").await;
+            let mut reset = async |request: &str| -> Value {
+                serde_json::from_str(&other.publish("reset.C", "", request).await).expect("JSON")
+            };
+            let answer = reset("").await;
+            assert_eq!((&answer["name"], &answer["reset_seq"]), (&json!("C"), &json!(1)));
+            assert_eq!(reset("{").await["error"]["err_code"], 10025);
+        }
+    }
 }
 
 async fn fast_batches(cx: Cx) {

@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON};
+use crate::cases::server::deployments::{Deployment, Topology};
 use crate::kit::Server;
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ crate::cases! {
     wire to_where_nobody_can_be => ["TestJetStreamSnapshotRejectsWildcardDeliverSubject", "TestJetStreamSnapshotNotificationRegistrationError"],
     wire that_are_damaged => ["TestJetStreamRestoreBadStream"],
     wire into_accounts_with_limits => ["TestJetStreamSnapshotsAPIRestoreLimits"],
-    wire that_make_no_sense_here => ["TestJetStreamInvalidRestoreRequests"],
+    cluster that_make_no_sense_here => ["TestJetStreamInvalidRestoreRequests"],
     wire are_told => [],
     not_applicable "TestJetStreamSnapshotsAPIPerf" => "skipped by upstream; prints how fast a snapshot arrives, and asserts nothing",
 }
@@ -252,28 +253,34 @@ async fn into_accounts_with_limits(cx: Cx) {
 }
 
 async fn that_make_no_sense_here(cx: Cx) {
-    let server = cx.server(&limited("max_store: 1MB, max_streams: 1")).await;
-    let mut js = Js::new(&server).await;
-    let request = |max_bytes: u64, replicas: u64| {
-        json!({
-            "config": {
-                "name": "fail", "storage": "file", "max_bytes": max_bytes, "num_replicas": replicas,
-            },
-        })
-    };
-    for (request, text) in [
-        (request(1024, 6), "maximum replicas is 5"),
-        (request(2 << 20, 1), "insufficient storage resources available"),
-        (json!({"config": {"name": "other"}}), "stream name in subject does not match request"),
-        (json!({}), "bad request"),
-    ] {
-        let answer = js.try_ask("STREAM.RESTORE.fail", request).await;
-        assert_eq!(answer["error"]["description"], text);
-        assert_eq!(answer["deliver_subject"], "");
+    for topology in [Topology::Single, Topology::R3] {
+        let account = "no_auth_user: u\naccounts { ONE {
+            users: [{user: u, password: p}], jetstream { max_store: 1MB, max_streams: 1 }
+        } }";
+        let limits = "max_mem_store: 2MB, max_file_store: 8MB";
+        let site = Deployment::start_with(&cx, topology, limits, account).await;
+        let mut js = Js::new(site.server()).await;
+        let request = |max_bytes: u64, replicas: u8| {
+            json!({
+                "config": {
+                    "name": "fail", "storage": "file", "max_bytes": max_bytes, "num_replicas": replicas,
+                },
+            })
+        };
+        for (request, text) in [
+            (request(1024, 6), "maximum replicas is 5"),
+            (request(2 << 20, site.replicas), "insufficient storage resources available"),
+            (json!({"config": {"name": "other"}}), "stream name in subject does not match request"),
+            (json!({}), "bad request"),
+        ] {
+            let answer = js.try_ask("STREAM.RESTORE.fail", request).await;
+            assert_eq!(answer["error"]["description"], text);
+            assert_eq!(answer["deliver_subject"], "");
+        }
+        site.create("stream", json!({"max_bytes": 1024})).await;
+        let answer = js.try_ask("STREAM.RESTORE.fail", request(1024, 1)).await;
+        assert_eq!(answer["error"]["description"], "maximum number of streams reached");
     }
-    js.create("stream", json!({"max_bytes": 1024})).await;
-    let answer = js.try_ask("STREAM.RESTORE.fail", request(1024, 1)).await;
-    assert_eq!(answer["error"]["description"], "maximum number of streams reached");
 }
 
 async fn are_told(cx: Cx) {

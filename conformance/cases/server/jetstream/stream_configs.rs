@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON};
+use crate::cases::server::deployments::{Deployment, Topology};
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -13,7 +14,7 @@ crate::cases! {
     wire limits_that_are_not_set => ["TestJetStreamDefaultMaxMsgsPer", "TestJetStreamInvalidConfigValues"],
     wire negative_duplicate_window => ["TestJetStreamNegativeDupeWindow"],
     wire pedantic_about_windows => ["TestJetStreamStreamCreatePedanticMode"],
-    wire limits_of_the_server => ["TestJetStreamLimits"],
+    cluster limits_of_the_server => ["TestJetStreamLimits"],
     wire unknown_fields => ["TestJetStreamStrictMode"],
     wire unknown_fields_allowed => [],
     wire values_of_a_wrong_type => [],
@@ -237,44 +238,49 @@ async fn pedantic_about_windows(cx: Cx) {
 
 async fn limits_of_the_server(cx: Cx) {
     crate::exercises!("js_errors", "400|10121", "400|10125");
-    let of_server = LIMITS.replace("limits {", "limits { max_ack_pending: 1000, ");
-    let of_account = format!(
-        "{LIMITS}\nno_auth_user: u\naccounts {{ ONE {{
-            users: [{{user: u, password: p}}], jetstream {{ max_ack_pending: 1000 }}
-        }} }}"
-    );
-    for config in [of_server, of_account] {
-        let server = cx.server(&config).await;
-        let mut js = Js::new(&server).await;
-        assert_eq!(made(&mut js, json!({"name": "foo"})).await["duplicate_window"], 60 * SECOND);
-        let window = 1_500_000_000;
-        let config = json!({"name": "bar", "duplicate_window": window});
-        assert_eq!(made(&mut js, config).await["duplicate_window"], window);
-        let text = "10052 duplicates window can not be larger then server limit of 1m0s";
-        let too_long = |name: &str| json!({"name": name, "duplicate_window": 120 * SECOND});
-        assert_eq!(update_refusal(&mut js, too_long("bar")).await, text);
-        assert_eq!(refusal(&mut js, too_long("baz")).await, text);
-        let mut consumer = async |name: &str, more: Value| {
-            let mut config = json!({"durable_name": name, "ack_policy": "explicit"});
-            if let (Value::Object(config), Value::Object(more)) = (&mut config, more) {
-                config.extend(more);
+    for topology in [Topology::Single, Topology::R1] {
+        let of_account = "no_auth_user: u\naccounts { ONE {
+            users: [{user: u, password: p}], jetstream { max_ack_pending: 1000 }
+        } }";
+        for (limit, accounts) in [("max_ack_pending: 1000", ""), ("", of_account)] {
+            let limits =
+                format!("limits {{ duplicate_window: '1m', max_request_batch: 250, {limit} }}");
+            let site = Deployment::start_with(&cx, topology, &limits, accounts).await;
+            let mut js = Js::new(site.server()).await;
+            assert_eq!(
+                made(&mut js, json!({"name": "foo"})).await["duplicate_window"],
+                60 * SECOND
+            );
+            let window = 1_500_000_000;
+            let config = json!({"name": "bar", "duplicate_window": window});
+            assert_eq!(made(&mut js, config).await["duplicate_window"], window);
+            let text = "10052 duplicates window can not be larger then server limit of 1m0s";
+            let too_long = |name: &str| json!({"name": name, "duplicate_window": 120 * SECOND});
+            assert_eq!(update_refusal(&mut js, too_long("bar")).await, text);
+            assert_eq!(refusal(&mut js, too_long("baz")).await, text);
+            let mut consumer = async |name: &str, more: Value| {
+                let mut config = json!({"durable_name": name, "ack_policy": "explicit"});
+                if let (Value::Object(config), Value::Object(more)) = (&mut config, more) {
+                    config.extend(more);
+                }
+                let request = json!({"stream_name": "foo", "config": config});
+                let answer =
+                    js.try_ask(&format!("CONSUMER.DURABLE.CREATE.foo.{name}"), request).await;
+                error(&answer).ok_or_else(|| {
+                    let config = &answer["config"];
+                    (config["max_ack_pending"].clone(), config["max_batch"].clone())
+                })
+            };
+            assert_eq!(consumer("dur1", json!({})).await, Err((json!(1000), json!(250))));
+            let text = "10125 consumer max request batch exceeds server limit of 250".to_owned();
+            assert_eq!(consumer("dur2", json!({"max_batch": 500})).await, Ok(text));
+            let fewer = consumer("dur2", json!({"max_ack_pending": 500})).await;
+            assert_eq!(fewer, Err((json!(500), json!(250))));
+            let text = "10121 consumer max ack pending exceeds system limit of 1000";
+            for name in ["dur2", "dur3"] {
+                let more = consumer(name, json!({"max_ack_pending": 2000})).await;
+                assert_eq!(more, Ok(text.to_owned()));
             }
-            let request = json!({"stream_name": "foo", "config": config});
-            let answer = js.try_ask(&format!("CONSUMER.DURABLE.CREATE.foo.{name}"), request).await;
-            error(&answer).ok_or_else(|| {
-                let config = &answer["config"];
-                (config["max_ack_pending"].clone(), config["max_batch"].clone())
-            })
-        };
-        assert_eq!(consumer("dur1", json!({})).await, Err((json!(1000), json!(250))));
-        let text = "10125 consumer max request batch exceeds server limit of 250".to_owned();
-        assert_eq!(consumer("dur2", json!({"max_batch": 500})).await, Ok(text));
-        let fewer = consumer("dur2", json!({"max_ack_pending": 500})).await;
-        assert_eq!(fewer, Err((json!(500), json!(250))));
-        let text = "10121 consumer max ack pending exceeds system limit of 1000";
-        for name in ["dur2", "dur3"] {
-            let more = consumer(name, json!({"max_ack_pending": 2000})).await;
-            assert_eq!(more, Ok(text.to_owned()));
         }
     }
 }

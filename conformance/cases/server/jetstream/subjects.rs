@@ -3,13 +3,14 @@
 use super::stream_configs::{made, refusal, update_refusal};
 use crate::Cx;
 use crate::cases::js::{Js, ON};
+use crate::cases::server::deployments::{Deployment, Topology};
 use serde_json::{Value, json};
 
 crate::cases! {
     "server/jetstream_test.go",
     wire that_are_no_subjects => ["TestJetStreamAddStreamBadSubjects"],
-    wire of_other_streams => ["TestJetStreamAddStreamOverlappingSubjects", "TestJetStreamProperErrorDueToOverlapSubjects"],
-    wire of_the_server => ["TestJetStreamAddStreamOverlapWithJSAPISubjects", "TestJetStreamAuditStreams"],
+    cluster of_other_streams => ["TestJetStreamAddStreamOverlappingSubjects", "TestJetStreamProperErrorDueToOverlapSubjects"],
+    cluster of_the_server => ["TestJetStreamAddStreamOverlapWithJSAPISubjects", "TestJetStreamAuditStreams"],
     wire that_overlap_each_other => ["TestJetStreamStreamSubjectsOverlap"],
     wire of_other_streams_by_update => ["TestJetStreamStreamUpdateSubjectsOverlapOthers"],
     wire published_again_in_a_circle => ["TestJetStreamStreamRepublishCycle"],
@@ -29,58 +30,62 @@ async fn that_are_no_subjects(cx: Cx) {
 
 async fn of_other_streams(cx: Cx) {
     crate::exercises!("js_errors", "400|10065");
-    let server = cx.server(ON).await;
-    let mut js = Js::new(&server).await;
-    let subjects = ["foo", "bar", "baz.*", "foo.bar.baz.>"];
-    made(&mut js, json!({"name": "ok", "storage": "memory", "subjects": subjects})).await;
-    for config in [
-        json!({"name": "foo"}),
-        json!({"name": "a", "subjects": ["baz", "bar"]}),
-        json!({"name": "b", "subjects": [">"], "no_ack": true}),
-        json!({"name": "c", "subjects": ["baz.33"]}),
-        json!({"name": "baz", "subjects": ["baz.>"]}),
-        json!({"name": "d", "subjects": ["*.33"], "no_ack": true}),
-        json!({"name": "e", "subjects": ["*.>"], "no_ack": true}),
-        json!({"name": "f", "subjects": ["foo.bar", "*.bar.>"], "no_ack": true}),
-    ] {
-        let text = "10065 subjects overlap with an existing stream";
-        assert_eq!(refusal(&mut js, config.clone()).await, text, "{config}");
+    for topology in [Topology::Single, Topology::R1] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::new(site.server()).await;
+        let subjects = ["foo", "bar", "baz.*", "foo.bar.baz.>"];
+        made(&mut js, json!({"name": "ok", "storage": "memory", "subjects": subjects})).await;
+        for config in [
+            json!({"name": "foo"}),
+            json!({"name": "a", "subjects": ["baz", "bar"]}),
+            json!({"name": "b", "subjects": [">"], "no_ack": true}),
+            json!({"name": "c", "subjects": ["baz.33"]}),
+            json!({"name": "baz", "subjects": ["baz.>"]}),
+            json!({"name": "d", "subjects": ["*.33"], "no_ack": true}),
+            json!({"name": "e", "subjects": ["*.>"], "no_ack": true}),
+            json!({"name": "f", "subjects": ["foo.bar", "*.bar.>"], "no_ack": true}),
+        ] {
+            let text = "10065 subjects overlap with an existing stream";
+            assert_eq!(refusal(&mut js, config.clone()).await, text, "{config}");
+        }
     }
 }
 
 async fn of_the_server(cx: Cx) {
-    let server = cx.server(ON).await;
-    let mut js = Js::new(&server).await;
-    let jetstream = "subjects that overlap with jetstream api require no-ack to be true";
-    let system = "subjects that overlap with system api require no-ack to be true";
-    for (subjects, text) in [
-        (json!(["$JS.API.foo", "$JS.API.bar"]), jetstream),
-        (json!(["$JS.API.>"]), jetstream),
-        (json!(["$JS.API.*"]), jetstream),
-        (json!(["$JS.>"]), jetstream),
-        (json!(["$JSC.a"]), jetstream),
-        (json!(["$NRG.a"]), jetstream),
-        (json!(["*.>"]), jetstream),
-        (json!(["$SYS.>"]), system),
-        (json!(["$SYS.REQ.a"]), system),
-        (json!([">"]), "capturing all subjects requires no-ack to be true"),
-    ] {
-        let config = json!({"name": "S", "subjects": subjects});
-        assert_eq!(refusal(&mut js, config).await, format!("10052 {text}"), "{subjects}");
+    for topology in [Topology::Single, Topology::R1] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::new(site.server()).await;
+        let jetstream = "subjects that overlap with jetstream api require no-ack to be true";
+        let system = "subjects that overlap with system api require no-ack to be true";
+        for (subjects, text) in [
+            (json!(["$JS.API.foo", "$JS.API.bar"]), jetstream),
+            (json!(["$JS.API.>"]), jetstream),
+            (json!(["$JS.API.*"]), jetstream),
+            (json!(["$JS.>"]), jetstream),
+            (json!(["$JSC.a"]), jetstream),
+            (json!(["$NRG.a"]), jetstream),
+            (json!(["*.>"]), jetstream),
+            (json!(["$SYS.>"]), system),
+            (json!(["$SYS.REQ.a"]), system),
+            (json!([">"]), "capturing all subjects requires no-ack to be true"),
+        ] {
+            let config = json!({"name": "S", "subjects": subjects});
+            assert_eq!(refusal(&mut js, config).await, format!("10052 {text}"), "{subjects}");
+        }
+        let config = json!({"name": "S", "subjects": [">"], "no_ack": true, "num_replicas": 3});
+        let text = "10052 capturing all subjects requires replicas of 1";
+        assert_eq!(refusal(&mut js, config).await, text);
+        for subject in ["$JS.>", "$JSC.>", "$SYS.>"] {
+            made(&mut js, json!({"name": "S", "subjects": [subject], "no_ack": true})).await;
+            site.delete("S").await;
+        }
+        for (name, subject) in [("h", "$JS.EVENT.>"), ("i", "$SYS.ACCOUNT.>")] {
+            made(&mut js, json!({"name": name, "subjects": [subject]})).await;
+            site.delete(name).await;
+        }
+        let config = made(&mut js, json!({"name": "j", "subjects": [">"], "no_ack": true})).await;
+        assert_eq!(config["no_ack"], true);
     }
-    let config = json!({"name": "S", "subjects": [">"], "no_ack": true, "num_replicas": 3});
-    let text = "10052 capturing all subjects requires replicas of 1";
-    assert_eq!(refusal(&mut js, config).await, text);
-    for subject in ["$JS.>", "$JSC.>", "$SYS.>"] {
-        made(&mut js, json!({"name": "S", "subjects": [subject], "no_ack": true})).await;
-        js.ask("STREAM.DELETE.S", Value::Null).await;
-    }
-    for (name, subject) in [("h", "$JS.EVENT.>"), ("i", "$SYS.ACCOUNT.>")] {
-        made(&mut js, json!({"name": name, "subjects": [subject]})).await;
-        js.ask(&format!("STREAM.DELETE.{name}"), Value::Null).await;
-    }
-    let config = made(&mut js, json!({"name": "j", "subjects": [">"], "no_ack": true})).await;
-    assert_eq!(config["no_ack"], true);
 }
 
 async fn that_overlap_each_other(cx: Cx) {

@@ -32,8 +32,12 @@ async fn the_leader_comes_back(cx: Cx) {
     let old = js.stream_leader("TEST").await;
     cluster.kill(old);
     let js = cluster.js(cluster.running()[0]).await;
-    let info =
-        js.await_answer("STREAM.INFO.TEST", |info| info["cluster"]["leader"] != named(old)).await;
+    let info = js
+        .await_answer("STREAM.INFO.TEST", |info| {
+            let leader = &info["cluster"]["leader"];
+            leader.is_string() && *leader != named(old)
+        })
+        .await;
     let replicas = info["cluster"]["replicas"].as_array().unwrap();
     assert_eq!(replicas.len(), 2);
     js.await_answer("STREAM.INFO.TEST", |info| {

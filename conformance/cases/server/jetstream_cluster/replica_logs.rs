@@ -29,6 +29,7 @@ crate::cases! {
     cluster a_stop_while_streams_open => ["TestJetStreamClusterKeepRaftStateIfStreamCreationFailedDuringShutdown"],
     cluster reservations_after_a_mismatch => ["TestJetStreamClusterReservedResourcesAccountingAfterClusterReset"],
     cluster gaps_are_applied_once => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterApplyDeleteRangeOpIdempotent"],
+    cluster a_forwarded_proposal_is_confirmed => ["server/raft_test.go::TestNRGForwardProposalResponse"],
     cluster removals_during_a_backup => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterStreamDesyncDuringSnapshot"],
     cluster sizes_of_blocks => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterCheckFileStoreBlkSizes"],
 }
@@ -209,6 +210,17 @@ async fn gaps_are_applied_once(cx: Cx) {
     hand_lead(&js, "S", 1).await;
     assert_eq!(js.publish_at_last("S", "next").await, 2501);
     replicas_hold(&cluster, "S", [2, 1, 2501]).await;
+}
+
+async fn a_forwarded_proposal_is_confirmed(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let (js, sys) = (cluster.js(0).await, cluster.sys(0).await);
+    let group = raft_group(&stream_led_by_first(&js, "S", json!({})).await);
+    js.publish("S", "first").await;
+    let entry = Gap { first: 2, num: 122 }.encode();
+    let answer = sys.client.request(format!("$NRG.P.{group}"), entry.into()).await.unwrap();
+    assert!(answer.payload.is_empty());
+    replicas_hold(&cluster, "S", [1, 1, 123]).await;
 }
 
 async fn removals_during_a_backup(cx: Cx) {

@@ -2,6 +2,7 @@
 
 use super::client::{Js, MS, SECOND, payloads, start, status};
 use crate::Cx;
+use crate::cases::server::deployments::{Deployment, Topology};
 use crate::kit::{Msg, PATIENCE, eventually};
 use serde_json::{Value, json};
 
@@ -14,8 +15,8 @@ crate::cases! {
     wire bytes_of_who_stands_by => ["TestJetStreamConsumerPinnedStandbyMaxBytesNotEroded", "TestJetStreamConsumerPinnedMaxBytesRejectDoesNotOrphanPin"],
     wire only_when_much_is_pending => ["TestJetStreamConsumerOverflow"],
     wire lowest_numbers_first => ["TestJetStreamConsumerPrioritized", "TestSortingConsumerPullRequests", "TestWaitQueuePopAndRequeue"],
-    wire wrong_requests => ["TestJetStreamConsumerPriorityPullRequests", "TestJetStreamConsumerInvalidPriorityGroupRequestNotServed"],
-    wire who_may_unpin_what => ["TestJetStreamConsumerUnpin"],
+    cluster wrong_requests => ["TestJetStreamConsumerPriorityPullRequests", "TestJetStreamConsumerInvalidPriorityGroupRequestNotServed"],
+    cluster who_may_unpin_what => ["TestJetStreamConsumerUnpin"],
 }
 
 async fn consumer(js: &mut Js, policy: &str, more: Value) {
@@ -197,43 +198,53 @@ async fn lowest_numbers_first(cx: Cx) {
 }
 
 async fn wrong_requests(cx: Cx) {
-    let (_server, mut js) = start(&cx).await;
-    js.stream("TEST", &["foo"], json!({})).await;
-    js.publish("foo", &["x"]).await;
-    js.consumer("TEST", "PLAIN", json!({})).await;
-    let group = |policy: &str| json!({"priority_groups": ["A"], "priority_policy": policy});
-    js.consumer("TEST", "PINNED", group("pinned_client")).await;
-    js.consumer("TEST", "OVERFLOW", group("overflow")).await;
-    for (consumer, more, text) in [
-        ("PINNED", json!({"group": ""}), "Priority Group missing"),
-        ("PINNED", json!({"group": "Bad"}), "Invalid Priority Group"),
-        ("PINNED", json!({"min_pending": 10}), "Not a Overflow Priority consumer"),
-        ("PLAIN", json!({"min_pending": 10}), "Not a Overflow Priority consumer"),
-        ("OVERFLOW", json!({"id": "x"}), "Not a Pinned Client Priority consumer"),
-        ("PLAIN", json!({"id": "x"}), "Not a Pinned Client Priority consumer"),
-        ("PLAIN", json!({"priority": 10}), "Priority must be between 0 and 9"),
-    ] {
-        js.pull("TEST", consumer, wish(1, more)).await;
-        let headers = format!("NATS/1.0 400 Bad Request - {text}\r\n\r\n");
-        assert_eq!(js.msg().await.headers, Some(headers), "{consumer}");
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::connect(site.server()).await;
+        site.create("TEST", json!({"subjects": ["foo"]})).await;
+        js.publish("foo", &["x"]).await;
+        site.consumer("TEST", "PLAIN", json!({})).await;
+        let group = |policy: &str| json!({"priority_groups": ["A"], "priority_policy": policy});
+        site.consumer("TEST", "PINNED", group("pinned_client")).await;
+        site.consumer("TEST", "OVERFLOW", group("overflow")).await;
+        for (consumer, more, text) in [
+            ("PINNED", json!({"group": ""}), "Priority Group missing"),
+            ("PINNED", json!({"group": "Bad"}), "Invalid Priority Group"),
+            ("PINNED", json!({"min_pending": 10}), "Not a Overflow Priority consumer"),
+            ("PLAIN", json!({"min_pending": 10}), "Not a Overflow Priority consumer"),
+            ("OVERFLOW", json!({"id": "x"}), "Not a Pinned Client Priority consumer"),
+            ("PLAIN", json!({"id": "x"}), "Not a Pinned Client Priority consumer"),
+            ("PLAIN", json!({"priority": 10}), "Priority must be between 0 and 9"),
+        ] {
+            js.pull("TEST", consumer, wish(1, more)).await;
+            let headers = format!("NATS/1.0 400 Bad Request - {text}\r\n\r\n");
+            assert_eq!(js.msg().await.headers, Some(headers), "{consumer}");
+        }
+        js.nothing(50).await;
+        assert_eq!(js.info("TEST", "PLAIN").await["num_waiting"], 0);
     }
-    js.nothing(50).await;
-    assert_eq!(js.info("TEST", "PLAIN").await["num_waiting"], 0);
 }
 
 async fn who_may_unpin_what(cx: Cx) {
-    let (_server, mut js) = start(&cx).await;
-    consumer(&mut js, "pinned_client", json!({})).await;
-    for (names, group, code) in [
-        ("TEST.C", "B", 10160),
-        ("NONE.C", "A", 10059),
-        ("TEST.NONE", "A", 10014),
-        ("TEST.C", "", 10025),
-        ("TEST.C", "group  name\r\n", 10162),
-    ] {
-        let answer = js.api(&format!("CONSUMER.UNPIN.{names}"), json!({"group": group})).await;
-        assert_eq!(answer["error"]["err_code"], code, "{names} {group}: {answer}");
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        site.create("TEST", json!({})).await;
+        let config = json!({"priority_groups": ["A"], "priority_policy": "pinned_client"});
+        site.consumer("TEST", "C", config).await;
+        for (names, group, code) in [
+            ("TEST.C", "B", 10160),
+            ("NONE.C", "A", 10059),
+            ("TEST.NONE", "A", 10014),
+            ("TEST.C", "", 10025),
+            ("TEST.C", "group  name\r\n", 10162),
+        ] {
+            let answer = site
+                .client
+                .try_ask(&format!("CONSUMER.UNPIN.{names}"), json!({"group": group}))
+                .await;
+            assert_eq!(answer["error"]["err_code"], code, "{names} {group}: {answer}");
+        }
+        let answer = site.client.ask("CONSUMER.UNPIN.TEST.C", json!({"group": "A"})).await;
+        assert_eq!(answer["type"], "io.nats.jetstream.api.v1.consumer_unpin_response");
     }
-    let answer = js.ok("CONSUMER.UNPIN.TEST.C", json!({"group": "A"})).await;
-    assert_eq!(answer["type"], "io.nats.jetstream.api.v1.consumer_unpin_response");
 }

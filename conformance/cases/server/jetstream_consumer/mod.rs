@@ -13,6 +13,7 @@ mod pull;
 mod push;
 mod redelivery;
 mod removals;
+mod replicated;
 mod requests;
 mod restarts;
 mod retention;
@@ -31,6 +32,7 @@ crate::collect! {
     push,
     redelivery,
     removals,
+    replicated,
     requests,
     restarts,
     retention,

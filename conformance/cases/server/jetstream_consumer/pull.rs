@@ -2,6 +2,7 @@
 
 use super::client::{Js, MS, SECOND, numbers, payloads, start, status};
 use crate::Cx;
+use crate::cases::server::deployments::{Deployment, Topology};
 use crate::kit::{PATIENCE, eventually};
 use serde_json::json;
 use std::time::Instant;
@@ -18,7 +19,7 @@ crate::cases! {
     wire what_a_consumer_does_not_allow => ["TestJetStreamConsumerPullRequestMaximums"],
     wire heartbeats_of_requests => ["TestJetStreamConsumerPullHeartBeats"],
     wire who_is_gone_gets_nothing => ["TestJetStreamConsumerPullRemoveInterest"],
-    wire a_deleted_consumer_says_so => ["TestJetStreamConsumerDelete"],
+    cluster a_deleted_consumer_says_so => ["TestJetStreamConsumerDelete"],
     wire without_acknowledgements => ["TestJetStreamConsumerPullNoAck"],
     wire huge_batches_cost_nothing => ["TestJetStreamConsumerPullLargeBatchExpired"],
     wire messages_come_while_requests_end => ["TestJetStreamConsumerPullTimeout"],
@@ -218,19 +219,23 @@ async fn who_is_gone_gets_nothing(cx: Cx) {
 }
 
 async fn a_deleted_consumer_says_so(cx: Cx) {
-    let (_server, mut js) = start(&cx).await;
-    js.stream("TEST", &["events.>"], json!({})).await;
-    js.consumer("TEST", "consumer", json!({"filter_subject": "events.>"})).await;
-    js.publish("events.1", &["hello"]).await;
-    js.pull("TEST", "consumer", json!({"batch": 10, "expires": 30 * SECOND})).await;
-    assert_eq!(js.msg().await.payload, "hello");
-    js.ok("CONSUMER.DELETE.TEST.consumer", json!(null)).await;
-    let headers = js.msg().await.headers;
-    assert_eq!(headers.as_deref(), Some("NATS/1.0 409 Consumer Deleted\r\n\r\n"));
-    assert_eq!(
-        js.api("CONSUMER.INFO.TEST.consumer", json!(null)).await["error"]["err_code"],
-        10014
-    );
+    for topology in [Topology::Single, Topology::R3] {
+        let site = Deployment::start(&cx, topology).await;
+        let mut js = Js::connect(site.server()).await;
+        site.create("TEST", json!({"subjects": ["events.>"]})).await;
+        site.consumer("TEST", "consumer", json!({"filter_subject": "events.>"})).await;
+        js.publish("events.1", &["hello"]).await;
+        js.pull("TEST", "consumer", json!({"batch": 10, "expires": 30 * SECOND})).await;
+        assert_eq!(js.msg().await.payload, "hello");
+        js.ok("CONSUMER.DELETE.TEST.consumer", json!(null)).await;
+        let headers = js.msg().await.headers;
+        assert_eq!(headers.as_deref(), Some("NATS/1.0 409 Consumer Deleted\r\n\r\n"));
+        site.settle().await;
+        assert_eq!(
+            js.api("CONSUMER.INFO.TEST.consumer", json!(null)).await["error"]["err_code"],
+            10014
+        );
+    }
 }
 
 async fn without_acknowledgements(cx: Cx) {

@@ -18,11 +18,6 @@ crate::cases! {
     library leaders_and_candidates_follow_a_later_term => ["TestNRGStepdownWithHighestTermDuringCatchup"],
     library a_committed_removal_is_not_undone_by_the_removed => ["TestNRGAppendEntryResurrectsLeader"],
     library a_slow_owner_pauses_the_follower => ["TestNRGFollowerPausesQuorumIfOverrun", "TestNRGSwitchToCandidateResetsQuorumPaused", "TestNRGPausingQuorumCancelsCatchup"],
-    not_applicable "TestNRGPendingAppendEntryCacheInvalidation" => "committed entries are read from the log; there is no second copy that could be outdated",
-    not_applicable "TestNRGTruncateWALClearsPendingAppendEntryCache" => "committed entries are read from the log; there is no second copy that could be outdated",
-    not_applicable "TestNRGResetWALClearsPendingAppendEntryCache" => "committed entries are read from the log; there is no second copy that could be outdated",
-    not_applicable "TestNRGInstallSnapshotClearsPendingAppendEntryCache" => "committed entries are read from the log; there is no second copy that could be outdated",
-    not_applicable "TestNRGCatchupFromSnapshotClearsPendingAppendEntryCache" => "committed entries are read from the log; there is no second copy that could be outdated",
     library a_catch_up_ends_when_its_leader_dies => [],
 }
 

@@ -3,6 +3,7 @@
 
 mod catch_up;
 mod elections;
+mod entry_cache;
 mod followers;
 /// Several members.
 mod group;
@@ -21,6 +22,7 @@ mod snapshots;
 crate::collect! {
     catch_up,
     elections,
+    entry_cache,
     followers,
     groups,
     leaders,
