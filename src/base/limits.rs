@@ -203,6 +203,8 @@ pub const CHAIN_DEEP_MESSAGES: usize = 32 * 1024;
 pub const POSTS_MAX: usize = 256 * 1024;
 /// The server publishes no further message in answer to one batch once they have this many bytes.
 pub const POSTED_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Most bytes that an account's chains hold while they wait for their turns, besides one of them.
+pub const WAITING_CHAINS_BYTES: usize = 128 << 20;
 /// Largest message that the server publishes, bytes. Other servers close the connection at a size
 /// of more than nine digits.
 pub const POSTED_MESSAGE_MAX: usize = 999_999_999;
@@ -358,6 +360,8 @@ pub const MAX_QUEUED_BYTES: usize = 1 << 30;
 pub const WAITING_REPORTS_MAX: usize = 16 << 20;
 /// Most bytes of messages that the sources of an account hold before their origins have answered.
 pub const SOURCES_EARLY_MAX: usize = 64 << 20;
+/// Most sources of a stream with the same deliver subject, of which each handles every message.
+pub const SOURCES_PER_SUBJECT_MAX: usize = 128;
 /// Most bytes that a source has received and not stored: twice the largest window of flow control.
 pub const SOURCE_BACKLOG_MAX: usize = 64 << 20;
 /// The same for all sources of an account.
@@ -402,6 +406,8 @@ pub const MQTT_ABSENT_SESSIONS_MAX: usize = 256 * 1024 * 1024;
 pub const MQTT_CACHED_SESSIONS_MAX: usize = 64 * 1024 * 1024;
 /// Most sessions of an account that a server remembers to have adopted from servers that are silent.
 pub const MQTT_ADOPTED_MAX: usize = 256 * 1024;
+/// Most consumers of an account that a server goes on trying to delete.
+pub const MQTT_DISCARDS_MAX: usize = 128 * 1024;
 /// Bytes by which the index of an account's retained messages may exceed its storage limit.
 pub const MQTT_INDEX_SLACK: usize = 16 * 1024 * 1024;
 /// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further

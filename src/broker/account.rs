@@ -14,6 +14,7 @@ use super::sublist::Sublist;
 use crate::base::limits::LOG_LINES_OF_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step::{self, Allowance};
+use crate::base::tally::Tally;
 use crate::base::{Clock, Rng};
 use crate::config::accounts::AccountTrace;
 use crate::logging::Budget;
@@ -49,6 +50,8 @@ pub struct Account {
     trace: ArcSwapOption<AccountTrace>,
     /// Held by the task whose turn it is to continue long deliveries in this account.
     pub(super) turns: tokio::sync::Mutex<()>,
+    /// The memory of the deliveries that wait for such a turn.
+    pub(super) waiting_chains: Arc<Tally>,
     /// The threads that its connections and consumers have in long steps.
     pub long_steps: Arc<Allowance>,
     /// The route or gateway that last had a backlog when the server sent to it in this account.
@@ -227,6 +230,7 @@ impl Account {
             return_paths: Arc::default(),
             trace: ArcSwapOption::empty(),
             turns: tokio::sync::Mutex::new(()),
+            waiting_chains: Arc::default(),
         }
     }
 

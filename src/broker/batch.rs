@@ -751,6 +751,8 @@ impl Batch {
             self.poster = Some(target.endpoint.clone());
             let bytes =
                 taken.iter().map(|one| one.headers.len() + one.payload.len()).sum::<usize>();
+            // One message may reach very many services.
+            long_step::count(1 + bytes / long_step::BYTES_PER_UNIT);
             let lost = std::mem::take(&mut self.posts.lost);
             let sent = target.endpoint.out.backlog();
             return (taken.len() as u64 - lost, bytes as u64, sent);

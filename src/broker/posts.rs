@@ -275,6 +275,19 @@ impl Posts {
         }
     }
 
+    /// The memory for messages.
+    pub(super) fn capacity(&self) -> usize {
+        self.buffer.capacity()
+            + self.items.capacity() * size_of::<Item>()
+            + self.envelopes.capacity() * size_of::<Envelope>()
+    }
+
+    /// Drops all messages, and frees their memory. The work stays.
+    pub(super) fn drop_messages(&mut self, why: Dropped) {
+        self.keep(0, why);
+        (self.buffer, self.items, self.envelopes) = Default::default();
+    }
+
     /// The trace of the message that a service gets, if it is traced.
     pub fn trace(&self) -> Option<Arc<Trace>> {
         self.trace.clone()

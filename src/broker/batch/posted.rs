@@ -5,7 +5,10 @@
 //! messages has a limited depth and width, and whatever outlasts a turn continues in a task.
 
 use super::{Batch, Publication, Publisher};
-use crate::base::limits::{CHAIN_DEEP, CHAIN_DEEP_MESSAGES, CHAIN_MAX, LONG_TURN_TIME, TURN_TIME};
+use crate::base::limits::{
+    CHAIN_DEEP, CHAIN_DEEP_MESSAGES, CHAIN_MAX, LONG_TURN_TIME, TURN_TIME, WAITING_CHAINS_BYTES,
+};
+use crate::base::tally::Held;
 use crate::base::{Clock, Mono};
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
@@ -31,6 +34,21 @@ struct Chain {
     /// A route or gateway with so much unwritten output that no work should add to it.
     congested: Option<Arc<Endpoint>>,
     turn: Turn,
+    /// What it counts against that account between its turns.
+    charge: Option<Held>,
+}
+
+impl Chain {
+    /// Charges the `rest` of the chain to the account, since it may outlive the connection that
+    /// began it. Only a deep chain has messages left, and loses them if there is no room.
+    fn charge(&mut self, rest: &mut Posts) {
+        self.charge = self.account.as_ref().map(|account| account.waiting_chains.hold());
+        let Some(charge) = &mut self.charge else { return };
+        if charge.of_others() > WAITING_CHAINS_BYTES {
+            rest.drop_messages(Dropped::Cycle);
+        }
+        charge.set(rest.capacity());
+    }
 }
 
 /// Measures a turn in steps, and reads the clock only once there are many.
@@ -83,7 +101,7 @@ impl Batch {
         now: Mono,
     ) {
         let turn = Turn::new(LONG_TURN_TIME);
-        let mut chain = Chain { depth: 0, account: None, congested: None, turn };
+        let mut chain = Chain { depth: 0, account: None, congested: None, turn, charge: None };
         let rest = self.follow(hub, poster, now, &mut chain);
         // The reader waits too, also if nothing is left of the chain.
         self.behind = chain.congested.clone().or(self.behind.take());
@@ -143,6 +161,7 @@ impl Batch {
         };
         self.poster = None;
         if !is_done {
+            chain.charge(&mut posts);
             return Some(posts);
         }
         self.posts = posts;

@@ -20,6 +20,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// Letters and digits in each of the two random tokens of a reply subject.
 const TOKEN_LEN: usize = 6;
@@ -95,7 +96,18 @@ struct State {
     unindexed: Vec<Token>,
     /// When the timer next looks for overdue answers; `None` if no timer runs.
     sweep: Option<Mono>,
+    /// No timer is set for earlier than this.
+    paused_until: Mono,
+    /// Ends the timer when it is dropped.
+    timer: Option<oneshot::Sender<()>>,
     rng: Rng,
+}
+
+/// A timer that is to call [`Debts::sweep`].
+pub(super) struct SweepTimer {
+    pub at: Mono,
+    /// Completes when an earlier timer has replaced this one.
+    pub replaced: oneshot::Receiver<()>,
 }
 
 impl State {
@@ -140,7 +152,7 @@ pub(super) struct Pending<'a> {
     debts: &'a Debts,
     state: Guard<'a, State>,
     /// Set if a new response is due before the timer runs.
-    sweep: Option<Mono>,
+    sweep: Option<SweepTimer>,
     /// Whether requests were forgotten to make room.
     pub overflowed: bool,
 }
@@ -149,9 +161,12 @@ impl Pending<'_> {
     /// Adds a pending response and returns the reply subject for the responder.
     #[inline]
     pub(super) fn add(&mut self, owed: Owed) -> Reply {
-        let (state, due) = (&mut *self.state, owed.due());
+        let state = &mut *self.state;
+        let due = owed.due().max(state.paused_until);
         if state.sweep.is_none_or(|sweep| due < sweep) {
-            (state.sweep, self.sweep) = (Some(due), Some(due));
+            let (timer, replaced) = oneshot::channel();
+            (state.sweep, state.timer) = (Some(due), Some(timer));
+            self.sweep = Some(SweepTimer { at: due, replaced });
         }
         if state.bytes > PENDING_RESPONSES_BYTES {
             state.make_room();
@@ -181,8 +196,8 @@ impl Pending<'_> {
         self.state.owed.get(&token).is_some_and(settle) && self.state.remove(token).is_some()
     }
 
-    /// Returns when to call [`Debts::sweep`], unless an earlier timer is already set.
-    pub(super) fn unlock(self) -> Option<Mono> {
+    /// Returns the timer to start, unless an earlier one is already set.
+    pub(super) fn unlock(self) -> Option<SweepTimer> {
         self.sweep
     }
 }
@@ -196,7 +211,16 @@ impl Debts {
         let prefix = format!("_R_.{}.", rng.letters(TOKEN_LEN));
         let prefix = prefix.as_bytes().try_into().expect("a prefix of that length");
         let (owed, by_reply, unindexed) = Default::default();
-        let state = State { owed, bytes: 0, by_reply, unindexed, sweep: None, rng };
+        let state = State {
+            owed,
+            bytes: 0,
+            by_reply,
+            unindexed,
+            sweep: None,
+            paused_until: Mono(0),
+            timer: None,
+            rng,
+        };
         Self { prefix, state: Mutex::new(Rank::Leaf, state) }
     }
 
@@ -299,6 +323,8 @@ impl Debts {
         // A sweep reads every entry, so a large table is swept less often.
         let pause = SWEEP_INTERVAL + Duration::from_micros(state.owed.len() as u64);
         state.sweep = state.owed.values().map(Owed::due).min().map(|due| due.after(pause));
+        state.paused_until = now.after(pause);
+        long_step::count(state.owed.len() / 8);
         (overdue, state.sweep)
     }
 }
@@ -341,6 +367,20 @@ mod tests {
         let reply = add(&own, b"inbox.b");
         assert_eq!(debts.forgive(&own, b"inbox.*").len(), 1);
         assert!(debts.get(&reply).is_none() && debts.all().len() == CANCELLED_PER_UNSUB);
+    }
+
+    #[test]
+    fn an_earlier_timer_ends_the_one_before_and_keeps_the_pause() {
+        let debts = Debts::new(Rng::from_seed(1));
+        let add = |threshold_s| {
+            let mut pending = debts.lock();
+            pending.add(owed(threshold_s));
+            pending.unlock().unwrap()
+        };
+        let (mut slow, fast) = (add(1_000_000), add(0));
+        assert_eq!(slow.replaced.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert_eq!(debts.sweep(fast.at, fast.at).0.len(), 1);
+        assert!(add(0).at >= fast.at.after(SWEEP_INTERVAL));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::super::service::{self, Arrival, Hears, Sender, Service};
 use super::super::sub::Subscription;
 use super::super::trace::{Trace, untraced};
 use super::latency::{Measured, Metric, Outcome};
-use super::owed::{Debts, Owed, Pending, Reply};
+use super::owed::{Debts, Owed, Pending, Reply, SweepTimer};
 use super::request_info::RequestInfo;
 use super::{ExportId, ImportId, Passed, Terms};
 use crate::base::limits::WAITING_REPORTS_MAX;
@@ -427,8 +427,8 @@ impl Relay {
         let mut pending = self.debts.lock();
         let added = add(&mut pending);
         let overflowed = pending.overflowed;
-        if let Some(at) = pending.unlock() {
-            self.sweep_from(at);
+        if let Some(timer) = pending.unlock() {
+            self.start_sweeps(timer);
         }
         if overflowed && let Some(account) = self.account.upgrade() {
             self.hub.log.warn(format_args!(
@@ -582,12 +582,14 @@ impl Relay {
     }
 
     /// Starts a task that expires overdue responses, from `at` until none is pending.
-    fn sweep_from(self: &Arc<Self>, at: Mono) {
+    fn start_sweeps(self: &Arc<Self>, SweepTimer { at, mut replaced }: SweepTimer) {
         let (relay, clock) = (Arc::downgrade(self), self.hub.env.clock().clone());
         self.hub.tasks.spawn_abortable(async move {
             let mut planned = Some(at);
             while let Some(at) = planned {
-                clock.sleep_until(at).await;
+                if clock.timeout(at.since(clock.now()), &mut replaced).await.is_some() {
+                    return;
+                }
                 let Some(relay) = relay.upgrade() else { return };
                 let (overdue, next) = relay.debts.sweep(at, clock.now());
                 relay.give_up(&overdue, Outcome::TimedOut);

@@ -7,7 +7,7 @@ use super::session::subs::Filter;
 use super::session::table::Sessions;
 use super::streams::NewConsumer;
 use crate::base::duration::GoDuration;
-use crate::base::limits::MQTT_SUBJECT_MAX;
+use crate::base::limits::{MQTT_DISCARDS_MAX, MQTT_SUBJECT_MAX};
 use crate::config::mqtt::MqttOptions;
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use serde::{Deserialize, Serialize, Serializer};
@@ -188,8 +188,12 @@ pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), Ap
 /// Deletes a consumer of messages in the background, after its creation or deletion got no answer.
 /// No session has it, so it would keep its topic's messages for good.
 pub(super) fn discard(sessions: &Arc<Sessions>, name: Arc<str>) {
-    let own = sessions.clone();
+    if sessions.discards.holders() >= MQTT_DISCARDS_MAX {
+        return sessions.api.request_only(DELETE, &[MESSAGES.0, &name], &());
+    }
+    let (own, held) = (sessions.clone(), sessions.discards.hold());
     sessions.spawn(async move {
+        let _held = held;
         let (api, names, mut was_missing) = (&own.api, [MESSAGES.0, &*name], false);
         for _ in 0..DISCARDS.0 {
             api.hub.env.clock().sleep(DISCARDS.1).await;

@@ -67,9 +67,13 @@ impl Node {
 
     /// Forwards a proposal to the meta leader. Do not call it from within a delivery.
     pub fn forward(&self, change: &Change) {
-        if let Some(group) = self.meta_group() {
+        let entry = change.encode();
+        // An entry that nobody can read would stop all servers.
+        if Change::decode(&entry).is_err() {
+            self.ctx.hub.log.warn(format_args!("JetStream cluster drops an unreadable proposal"));
+        } else if let Some(group) = self.meta_group() {
             service::publish(&self.ctx.hub, self.endpoint(), |posts| {
-                group.forward(&change.encode(), posts);
+                group.forward(&entry, posts);
             });
         }
     }

@@ -174,7 +174,11 @@ impl Sessions {
         session.lock().outbox.park(&self.absent);
         self.add(session);
         drop(reserved);
-        self.tend_after(session, Duration::ZERO);
+        // The queue of deadlines may be long, so only a session that is charged waits in it.
+        match self.has_room_for(session, true) {
+            true => self.tend_after(session, Duration::ZERO),
+            false => self.tend(session).await,
+        }
     }
 
     /// Returns whether the record is written. A write without an answer may take effect at any later

@@ -52,6 +52,8 @@ pub(crate) struct Sessions {
     pub(crate) holds: Holds,
     /// What the outboxes of sessions without a client hold.
     pub(crate) absent: Arc<Tally>,
+    /// The consumers that are being deleted in the background.
+    pub(crate) discards: Arc<Tally>,
     /// The token of the domain in subjects of sessions, with its dot.
     pub(crate) domain: String,
     /// Whether the streams are certain to be in this process, so that no connection outlives them.
@@ -149,6 +151,7 @@ impl Sessions {
                 replies: format!("_INBOX.{}.", api.unique()),
                 holds: Holds::new(),
                 absent: Arc::default(),
+                discards: Arc::default(),
                 listens: Once::new(),
                 deadlines: Deadlines::new(),
                 watch: Watch::new(),

@@ -145,6 +145,8 @@ impl Core {
             entry.time = now.saturating_add(delay).saturating_sub(wait);
             let (consumer_seq, time) = (entry.consumer_seq, entry.time);
             self.changed = true;
+            // The client may have changed the count in the ack subject.
+            let deliveries = self.redelivered.get(&seq).map_or(1, |n| n.saturating_add(1));
             self.record_update(Update::Delivered { consumer_seq, seq, deliveries, time });
         }
         self.unqueue(seq);

@@ -2,13 +2,14 @@
 
 use super::subjects::check_filter;
 use super::{Setting, invalid};
+use crate::base::limits::SOURCES_PER_SUBJECT_MAX;
 use crate::ds::overlap::{Relation, Steps, SubjectIndex};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{StreamConfig, StreamConsumerSource, StreamSource};
 use crate::store::file::layout::is_asset_name;
 use crate::wire::subject::{collide, is_valid_publish_subject};
 use crate::wire::transform::validate_mapping;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The prefix of the API's subjects.
 const API_PREFIX: &str = "$JS.API";
@@ -120,6 +121,7 @@ fn check_sources(
         return Err(errors::SOURCE_WITH_MSG_SCHEDULES);
     }
     let (mut names, mut consumers) = (BTreeSet::new(), BTreeSet::new());
+    let mut per_subject = BTreeMap::<&str, usize>::new();
     for source in &config.sources {
         if !is_asset_name(&source.name) {
             return Err(errors::SOURCE_INVALID_STREAM_NAME);
@@ -135,7 +137,11 @@ fn check_sources(
             if !is_consumer_valid(source, consumer) {
                 return Err(errors::SOURCE_DURABLE_CONSUMER_CFG_INVALID);
             }
-            if !consumers.insert((source.stream_name(), &consumer.name)) {
+            let sharing = per_subject.entry(&consumer.deliver_subject).or_default();
+            *sharing += 1;
+            if !consumers.insert((source.stream_name(), &consumer.name))
+                || *sharing > SOURCES_PER_SUBJECT_MAX
+            {
                 return Err(errors::SOURCE_DURABLE_CONSUMER_DUPLICATE_DETECTED);
             }
         }

@@ -94,7 +94,7 @@ impl Origin {
         state.stalls = state.stalls.saturating_add(1);
         if state.stalls == STALLED_AFTER {
             state.error = Some(errors::SOURCE_CONSUMER_FLOW_CONTROL_STALLED);
-            self.ctx.hub.log.warn(format_args!(
+            self.warn(format_args!(
                 "JetStream stream '{} > {}' {} '{}' is stalled on flow control, replies are not \
                  reaching the consumer",
                 self.account.name,

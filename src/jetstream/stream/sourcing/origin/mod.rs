@@ -260,12 +260,20 @@ impl Origin {
         });
     }
 
+    /// Logs a warning, within the account's budget.
+    #[track_caller]
+    fn warn(&self, text: std::fmt::Arguments<'_>) {
+        if self.account.may_log(&self.ctx.hub) {
+            self.ctx.hub.log.warn(text);
+        }
+    }
+
     /// Ends a release, and warns if a consumer may be left behind.
     fn released(&self, state: &mut State, problem: Option<&str>) {
         let was = std::mem::replace(&mut state.phase, Phase::Stopped);
         self.listen(&[]);
         if let Some(problem) = problem.filter(|_| was == Phase::Releasing && state.is_durable) {
-            self.ctx.hub.log.warn(format_args!(
+            self.warn(format_args!(
                 "Cleanup of {} consumer '{} > {}' failed for stream '{} > {}': {problem}",
                 self.kind(),
                 self.source.name,

@@ -165,7 +165,7 @@ impl Origin {
     /// Records and logs the error, and retries with backoff.
     fn refused(self: &Arc<Self>, state: &mut State, error: ApiError, now: Mono) {
         let stream = &self.stream_name;
-        self.ctx.hub.log.warn(format_args!(
+        self.warn(format_args!(
             "JetStream error response for stream {stream} create source consumer {}: {error}",
             self.source.name
         ));
@@ -178,7 +178,7 @@ impl Origin {
 
     fn report_recreated(&self) {
         let (name, stream) = (&self.source.name, &self.stream_name);
-        self.ctx.hub.log.warn(format_args!(
+        self.warn(format_args!(
             "JetStream source stream {name:?} for stream '{stream}' was recreated"
         ));
     }
