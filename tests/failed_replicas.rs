@@ -50,6 +50,11 @@ async fn start(process: Process) -> (Process, Server) {
     (process.clone(), server.await)
 }
 
+/// Any change to the server changes the order of events, so the tests must pass with any `WORLD_SEED`.
+fn seed() -> u64 {
+    nats_server::base::Env::os().var("WORLD_SEED").map_or(1, |seed| seed.parse().unwrap())
+}
+
 fn with_cluster(test: impl AsyncFnOnce(&mut Cluster) + 'static) {
     with_cluster_in(Settings::default(), test);
 }
@@ -61,7 +66,7 @@ fn with_uneven_cluster(test: impl AsyncFnOnce(&mut Cluster) + 'static) {
 }
 
 fn with_cluster_in(settings: Settings, test: impl AsyncFnOnce(&mut Cluster) + 'static) {
-    let world = World::new(1, settings);
+    let world = World::new(seed(), settings);
     let hosts = ["n0", "n1", "n2"].map(|name| world.add_host(name, 0));
     let client = world.add_host("client", 0).start();
     client.clone().run_world(async move {

@@ -4,7 +4,7 @@
 use super::Monitor;
 use super::healthz::{Asked, Finding, Problem};
 use crate::jetstream::consumer::StreamExt;
-use crate::jetstream::group::{Group, ReplicaLifecycle, ReplicaState};
+use crate::jetstream::group::{Group, Health, ReplicaLifecycle, ReplicaState};
 use crate::jetstream::meta::Cluster;
 use crate::jetstream::plan::assignment::{Assigned, RaftGroup};
 use crate::jetstream::plan::lifecycle::Lifecycle;
@@ -71,21 +71,27 @@ fn is_joining(
     cluster: &Cluster,
     is_applying: bool,
 ) -> bool {
-    let Some(desired) = &assigned.desired else { return false };
+    if replica.is_some_and(|replica| replica.is_damaged() || replica.has_failed()) {
+        return false;
+    }
+    // The leader counts a member once it has the log, which is before it learns what to apply.
+    let is_about_to_apply = replica.and_then(ReplicaLifecycle::group).is_some_and(|group| {
+        group.is_progressing(STUCK_AFTER)
+            && matches!(group.health(), Health { is_open: true, is_newcomer: true, .. })
+    });
+    let Some(desired) = &assigned.desired else { return is_about_to_apply && !assigned.scale_up };
     // The replacement of a removed peer restores a copy that is missing.
     if desired.members.is_empty() || !desired.removed.is_empty() {
         return false;
     }
     let has_data = desired.members.contains(&cluster.node.id.to_string());
     let Some(replica) = replica else { return is_applying && !has_data };
-    if replica.is_damaged() || replica.has_failed() {
-        return false;
-    }
     let Some(group) = replica.group() else { return is_applying };
     // A single replica that scales up begins a group, which has to elect it.
     let age = cluster.node.ctx.hub.env.clock().now().since(group.created);
     let is_founding = group.is_new && age < STUCK_AFTER;
-    (is_founding || !has_data && group.is_progressing(STUCK_AFTER)) && group.health().is_open
+    let is_fetching = !has_data && group.is_progressing(STUCK_AFTER);
+    (is_founding || is_fetching || is_about_to_apply) && group.health().is_open
 }
 
 /// Checks the meta group, then the assets assigned to this server that match `asked`.

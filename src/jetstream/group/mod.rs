@@ -64,7 +64,7 @@ pub use owner::{ApplyResult, Event, Owner};
 pub use recent::EntryCache;
 pub use running::Groups;
 pub use setup::GroupSetup;
-pub use status::Status;
+pub use status::{Health, Status};
 
 use crate::base::Mono;
 use crate::base::histogram::Underway;
@@ -120,7 +120,7 @@ pub struct Group {
     dispatcher: Arc<EventDispatcher>,
     mailbox: Mailbox,
     state: Mutex<State>,
-    last_health: Mutex<Option<status::Health>>,
+    last_health: Mutex<Option<Health>>,
     /// See [`Group::is_progressing`]; `None` if an earlier process was assigned this member.
     progressed: Option<AtomicU64>,
     /// The last term that this member has handed over.

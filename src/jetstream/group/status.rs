@@ -80,6 +80,8 @@ pub struct Health {
     pub is_open: bool,
     /// Whether it is current, but for what was committed just now.
     pub is_healthy: bool,
+    /// Whether it has joined, and has yet to catch up for the first time.
+    pub is_newcomer: bool,
     /// When a later check first found the group busy.
     busy_since: Option<Mono>,
 }
@@ -100,7 +102,9 @@ impl Group {
         }
         let state = state.unwrap_or_else(|| self.state.lock());
         let (is_open, is_healthy) = (state.log.is_some(), state.core.is_healthy(clock.now()));
-        *self.last_health.lock().insert(Health { is_open, is_healthy, busy_since: None })
+        let is_newcomer = state.core.is_newcomer();
+        let health = Health { is_open, is_healthy, is_newcomer, busy_since: None };
+        *self.last_health.lock().insert(health)
     }
 
     /// Notes that the owner has applied entries or fetched messages.

@@ -211,6 +211,8 @@ pub struct Core {
     /// A commit index that the owner is working towards, and when it came. One from a replay or a
     /// catch-up has no time.
     backlog: (u64, Option<Mono>),
+    /// Whether it has joined an existing group, and its owner has yet to catch up for the first time.
+    is_newcomer: bool,
     paused: bool,
     /// Whether this member ignores its leader, since its owner is far behind.
     overrun: bool,
@@ -285,6 +287,7 @@ impl Core {
             processed: 0,
             applied: 0,
             backlog: (0, None),
+            is_newcomer: joining,
             paused: false,
             overrun: false,
             overruns: 0,

@@ -35,6 +35,14 @@ impl Core {
         }
         self.processed = self.processed.max(processed);
         self.applied = self.applied.max(applied.min(processed));
+        if self.is_newcomer && self.catching_up().is_none() {
+            self.is_newcomer = self.applied < self.commit && self.backlog.1.is_none();
+        }
+    }
+
+    /// Whether this new member has a sound log, and has yet to apply it for the first time.
+    pub fn is_newcomer(&self) -> bool {
+        self.is_newcomer && !self.doubtful && !self.diverged
     }
 
     /// Holds committed entries back. A leader steps down, since it must apply.
