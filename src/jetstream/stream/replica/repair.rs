@@ -109,9 +109,12 @@ impl Stream {
 
     /// Removes the mark. Blocks.
     pub(super) fn clear_damage_mark(&self) {
-        if let Some(dir) = self.dir() {
-            // A mark that stays only causes another repair.
-            let _ = self.ctx.hub.env.fs().remove_file(&dir.join(MARK));
+        let (Some(dir), fs) = (self.dir(), self.ctx.hub.env.fs()) else { return };
+        // If a power cut brought back the marks of all replicas, none could repair the others.
+        if fs.remove_file(&dir.join(MARK)).is_ok()
+            && let Err(e) = fs.sync_dir(&dir)
+        {
+            self.ctx.hub.log.error(format_args!("{}: {e}", dir.display()));
         }
     }
 
