@@ -193,7 +193,15 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
             });
         }
         Outcome::Again if request.tries >= AGAIN.1 => {}
-        Outcome::Again => retry(account, Request { ceded: call.ceded.take(), ..request.clone() }),
+        Outcome::Again => {
+            let stream_created = request.stream_created.or_else(|| match &call.mode {
+                Mode::Clustered(cluster) if lane == Lane::Change => {
+                    cluster.awaited_stream(&call, route.place)
+                }
+                _ => None,
+            });
+            retry(account, Request { ceded: call.ceded.take(), stream_created, ..request.clone() });
+        }
     }
     if let Some(task) = call.after.take() {
         account.ctx.tasks.spawn_blocking_task(task);
@@ -204,6 +212,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
 fn dispatch(call: &mut Call<'_>, route: &Route, lane: Lane) -> Outcome {
     call.role = match &call.mode {
         Mode::Clustered(cluster) => match cluster.claim(call, route, lane) {
+            Ok(_) if cluster.has_outlived_stream(call) => return errors::STREAM_NOT_FOUND.into(),
             Ok(role) => role,
             Err(outcome) => return outcome,
         },

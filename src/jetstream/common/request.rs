@@ -7,7 +7,7 @@ use crate::base::limits::{ACCOUNT_THREADS_MAX, API_QUEUE_BYTES_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Sender};
-use crate::model::ClientInfo;
+use crate::model::{ClientInfo, Time};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::Semaphore;
@@ -51,6 +51,8 @@ pub struct Request {
     pub was_absent: bool,
     /// How often the request found no leader.
     pub tries: u8,
+    /// When the stream was created that it has waited for.
+    pub stream_created: Option<Time>,
     /// The hand-over that it has met on this server.
     pub ceded: Option<Arc<CededTerm>>,
     /// This server had ignored it, until another one reminded it.
@@ -92,6 +94,7 @@ impl Request {
             relayed,
             was_absent: false,
             tries: 0,
+            stream_created: None,
             ceded: None,
             is_recalled: false,
             hold: None,

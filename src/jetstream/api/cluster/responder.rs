@@ -2,13 +2,14 @@
 
 use super::ClusterApi;
 use crate::jetstream::api::consumers::CreateConsumerRequest;
-use crate::jetstream::api::{Call, Outcome, Place, Role};
+use crate::jetstream::api::{Call, Outcome, PREFIX, Place, Role, topic};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::ReplicaLifecycle;
 use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::table::Table;
+use crate::model::Time;
 
 impl ClusterApi {
     /// Why this server handles a request.
@@ -37,6 +38,32 @@ impl ClusterApi {
                 Ok(Role::Leader)
             }
         }
+    }
+
+    /// Identifies the stream of a change that has to wait. Not during an election of the meta leader,
+    /// since earlier requests may then have yet to replace the stream.
+    pub(in crate::jetstream::api) fn awaited_stream(
+        &self,
+        call: &Call<'_>,
+        place: Place,
+    ) -> Option<Time> {
+        let is_claimed = match place {
+            Place::MetaOrOrigin if self.origin(call).is_some() => true,
+            Place::Meta | Place::MetaOrOrigin => call.role == Role::MetaLeader,
+            Place::Stream(_) | Place::Consumer(_) => true,
+        };
+        self.stream_created(call).filter(|_| is_claimed)
+    }
+
+    /// Whether the stream that a change has waited for is deleted, so that its successor would get it.
+    pub(in crate::jetstream::api) fn has_outlived_stream(&self, call: &Call<'_>) -> bool {
+        call.request.stream_created.is_some_and(|at| self.stream_created(call) != Some(at))
+    }
+
+    fn stream_created(&self, call: &Call<'_>) -> Option<Time> {
+        let topic = topic(call.request.subject.strip_prefix(PREFIX)?);
+        let (account, name) = (&call.account.account.name, std::str::from_utf8(&topic.line).ok()?);
+        self.read_latest_table(|table| Some(table.get(account, name)?.stream.created))
     }
 
     /// Without a meta leader, every server responds "temporarily unavailable".
