@@ -193,26 +193,25 @@ impl<'a> Delivery<'a> {
                     || matches!(to.kind, Kind::Route))
                     && !note.target_of(result).0.leads_back(to.origin(), by.origin)
             };
-            for (at, note) in same.iter().enumerate().filter(|(_, note)| goes(note)) {
-                // Members of queue groups were counted when they were picked.
-                if note.target & MEMBER == 0
-                    && let Some(sub) = result.targets[note.index()].subs.first()
-                {
-                    sub.deliver(u64::from(note.count));
-                }
-                long_step::count(same.len() / 16);
-                // Several imports may give a leaf node one message under several subjects.
-                let is_alike = |other: &Note| other.routed_as(result) == note.routed_as(result);
-                if same[..at].iter().any(|other| goes(other) && is_alike(other)) {
-                    continue;
-                }
+            // Several imports may give a leaf node one message under several subjects.
+            let mut same: SmallVec<[&Note; 8]> = same.iter().collect();
+            same.sort_by_key(|note| note.routed_as(result));
+            long_step::count(same.len() / 2);
+            for alike in same.chunk_by(|one, next| one.routed_as(result) == next.routed_as(result))
+            {
+                let Some(first) = alike.iter().position(|note| goes(note)) else { continue };
                 let mut queues = SmallVec::<[Arc<Subscription>; 4]>::new();
-                for other in &same[at..] {
-                    if other.target & MEMBER != 0 && is_alike(other) {
-                        queues.push(result.members[other.index()].subs[0].clone());
+                for note in &alike[first..] {
+                    // Members of queue groups were counted when they were picked.
+                    if note.target & MEMBER != 0 {
+                        queues.push(result.members[note.index()].subs[0].clone());
+                    } else if goes(note)
+                        && let Some(sub) = result.targets[note.index()].subs.first()
+                    {
+                        sub.deliver(u64::from(note.count));
                     }
                 }
-                self.forward(out, note, &queues);
+                self.forward(out, alike[first], &queues);
             }
         }
     }

@@ -179,7 +179,7 @@ impl Context {
     }
 
     /// Whether a line about a connection that has not logged in may be logged now.
-    pub(super) fn may_log_stranger(&self) -> bool {
+    pub(crate) fn may_log_stranger(&self) -> bool {
         self.accounts.global().may_log(&self.hub)
     }
 

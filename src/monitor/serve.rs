@@ -139,14 +139,14 @@ impl Monitor {
         let done = self.clock().timeout(HEAD_TIMEOUT, session.handshake(stream)).await;
         match done {
             Some(Ok(())) => Some(session),
-            Some(Err(e)) => {
+            Some(Err(e)) if self.ctx.may_log_stranger() => {
                 self.ctx
                     .hub
                     .log
                     .error(format_args!("monitoring: TLS handshake error from {peer}: {e}"));
                 None
             }
-            None => None,
+            _ => None,
         }
     }
 

@@ -21,7 +21,11 @@ struct Subs {
     by_account: BTreeMap<Box<[u8]>, OfAccount>,
     /// Set when the connection ends, to refuse new subscriptions.
     ended: bool,
+    /// Those that it had then. If another thread ends it, its reader may yet enter some into a sublist.
+    last: Removed,
 }
+
+type Removed = Vec<(Arc<Account>, Vec<Arc<Subscription>>)>;
 
 #[derive(Debug, Default)]
 struct OfAccount {
@@ -113,16 +117,31 @@ impl Foreign {
         changes
     }
 
-    /// Removes all subscriptions and refuses new ones.
+    /// Removes all subscriptions and refuses new ones. The reader must call it after its last batch.
     pub(in crate::conn) fn end(&self) {
-        self.subs.lock().ended = true;
-        self.end_where(|_, _| true);
+        let last = {
+            let mut subs = self.subs.lock();
+            let removed = self.take_where(&mut subs, |_, _| true);
+            subs.ended = true;
+            subs.last.extend(removed);
+            subs.last.clone()
+        };
+        unlist(last);
     }
 
     /// Removes the subscriptions for which `unwanted(account name, subscription)` holds.
     pub(in crate::conn) fn end_where(&self, unwanted: impl Fn(&[u8], &Subscription) -> bool) {
+        let removed = self.take_where(&mut self.subs.lock(), unwanted);
+        unlist(removed);
+    }
+
+    fn take_where(
+        &self,
+        all: &mut Subs,
+        unwanted: impl Fn(&[u8], &Subscription) -> bool,
+    ) -> Removed {
         let mut ended = Vec::new();
-        for (name, OfAccount { account, subs }) in &mut self.subs.lock().by_account {
+        for (name, OfAccount { account, subs }) in &mut all.by_account {
             let gone: Vec<_> = subs.iter().filter(|sub| unwanted(name, sub)).cloned().collect();
             for sub in &gone {
                 subs.remove(self.hash(sub.subject(), sub.queue()), |held| Arc::ptr_eq(held, sub));
@@ -131,9 +150,7 @@ impl Foreign {
             subs.shrink();
             ended.extend(account.clone().map(|account| (account, gone)));
         }
-        for (account, subs) in ended {
-            account.sublist.remove_batch(&subs);
-        }
+        ended
     }
 
     /// Whether a queue group is among the subscriptions in an account.
@@ -190,6 +207,12 @@ impl OfAccount {
     }
 }
 
+fn unlist(removed: Removed) {
+    for (account, subs) in removed {
+        account.sublist.remove_batch(&subs);
+    }
+}
+
 /// Whether two subscriptions differ in their weight at most.
 fn is(a: &Subscription, b: &Subscription) -> bool {
     a.subject() == b.subject() && a.queue() == b.queue() && a.sid() == b.sid()
@@ -213,5 +236,23 @@ impl Named {
         }
         self.0.insert(name.into(), account.clone());
         Some(account)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_batch_of_a_replaced_connection_leaves_no_subscription() {
+        let (accounts, foreign) =
+            (Accounts::new(Seed(1), None, Default::default()), Foreign::new(Seed(1)));
+        let (account, sub) =
+            (accounts.global(), Subscription::new(Default::default(), b"a", b"", b""));
+        let mut batch = foreign.add(account, sub).unwrap().into_vec();
+        foreign.end();
+        account.sublist.apply(&mut batch);
+        foreign.end();
+        assert_eq!(account.sublist.count(), 0);
     }
 }

@@ -27,6 +27,8 @@ pub(in crate::conn) struct Pulse {
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
     /// When input last arrived.
     pub last_in: Mono,
+    /// Whether the reader is still handling that input.
+    pub(super) is_handling: bool,
     /// The rate limits of a leaf node that connected to this server.
     pub throttle: Option<Arc<Throttle>>,
 }
@@ -41,6 +43,7 @@ impl Pulse {
             pongs: 0,
             waiting: VecDeque::new(),
             last_in: now,
+            is_handling: false,
             throttle: None,
         }
     }
@@ -59,6 +62,8 @@ pub(super) struct ReadProgress {
 
 impl ReadProgress {
     pub(super) const INTERVAL: Duration = Duration::from_millis(250);
+    /// Time between two looks for a long step; well below the default `write_deadline`.
+    const LOOK: Duration = Duration::from_secs(3);
     /// More input than this in an interval lets the peer's writes go on by themselves.
     const SLOW_BYTES: usize = 1 << 20;
 
@@ -71,6 +76,16 @@ impl ReadProgress {
         }
         connection.pulse().pings_out = 0;
         if std::mem::replace(self, Self { bytes: 0, since: now }).bytes < Self::SLOW_BYTES {
+            connection.send(b"PONG\r\n");
+        }
+    }
+
+    /// Reports in place of a reader whose one step is long, such as a message with very many subscribers.
+    fn report_long_step(connection: &Connection, now: Mono) {
+        let mut pulse = connection.pulse();
+        if pulse.is_handling && now.since(pulse.last_in) >= Self::INTERVAL {
+            pulse.pings_out = 0;
+            drop(pulse);
             connection.send(b"PONG\r\n");
         }
     }
@@ -164,7 +179,7 @@ pub(in crate::conn) fn watch<T: Pulsing>(
     deadline: Option<Duration>,
     late: impl Fn(&T) + Send + 'static,
 ) {
-    let ctx = &server.ctx;
+    let (ctx, is_shared) = (&server.ctx, server.endpoint.kind.is_shared());
     let (weak, clock) = (Arc::downgrade(server), ctx.hub.env.clock().clone());
     ctx.tasks.spawn_abortable(async move {
         if let Some(deadline) = deadline {
@@ -177,7 +192,13 @@ pub(in crate::conn) fn watch<T: Pulsing>(
         loop {
             let interval = weak.upgrade().map(|server| server.ping_settings().0);
             let Some(interval) = interval else { return };
-            clock.sleep(interval).await;
+            let due = clock.now().after(interval);
+            while is_shared && clock.now() < due {
+                clock.sleep_until(due.min(clock.now().after(ReadProgress::LOOK))).await;
+                let Some(server) = weak.upgrade() else { return };
+                ReadProgress::report_long_step(&server, clock.now());
+            }
+            clock.sleep_until(due).await;
             let Some(server) = weak.upgrade() else { return };
             if server.endpoint.closing().is_some() {
                 return;

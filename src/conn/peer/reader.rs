@@ -250,7 +250,7 @@ impl Read<'_> {
         let (connection, data, rules) = (self.connection, self.data, dialect.begin());
         let throttle = {
             let mut pulse = connection.pulse();
-            pulse.last_in = self.now;
+            (pulse.last_in, pulse.is_handling) = (self.now, true);
             pulse.throttle.clone()
         };
         let mut pause = None;
@@ -303,6 +303,7 @@ impl Read<'_> {
             }
         }
         self.flush();
+        connection.pulse().is_handling = false;
         self.source.progress.bytes = self.source.progress.bytes.saturating_add(self.at);
         if yields && !self.source.from.is_leaf_link() {
             self.source.progress.report(connection);
