@@ -360,6 +360,8 @@ pub const MAX_QUEUED_BYTES: usize = 1 << 30;
 pub const WAITING_REPORTS_MAX: usize = 16 << 20;
 /// Most bytes of messages that the sources of an account hold before their origins have answered.
 pub const SOURCES_EARLY_MAX: usize = 64 << 20;
+/// A stream is compacted at once if its files have this many bytes more than twice its messages.
+pub const DEAD_BYTES_MIN: u64 = 32 << 20;
 /// Most sources of a stream with the same deliver subject, of which each handles every message.
 pub const SOURCES_PER_SUBJECT_MAX: usize = 128;
 /// Most bytes that a source has received and not stored: twice the largest window of flow control.

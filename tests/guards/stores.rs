@@ -142,3 +142,20 @@ fn a_stream_at_its_limit_does_not_write_its_subjects_again_for_each_block() {
     let (stored, written) = (16 * 32_000, written() - before);
     assert!(written < stored * 3 / 2, "{written}");
 }
+
+#[test]
+fn small_messages_do_not_keep_the_space_of_replaced_ones() {
+    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = server.client("a");
+    let config = json!({"name": "S", "subjects": ["s.*"], "max_msgs_per_subject": 1});
+    client.api_ok("STREAM.CREATE.S", &config);
+    for n in 0..110 {
+        client.request("s.large", "", vec![b'x'; 1_000_000]);
+        client.request(&format!("s.{n}"), "", "");
+    }
+    eventually("the blocks are compacted", || {
+        let blocks = std::fs::read_dir(server.store().join("jetstream/A/streams/S/msgs")).unwrap();
+        let bytes: u64 = blocks.flatten().flat_map(|it| it.metadata()).map(|it| it.len()).sum();
+        (bytes < 80_000_000).then_some(())
+    });
+}

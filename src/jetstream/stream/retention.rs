@@ -17,6 +17,11 @@ use std::sync::{Arc, Weak};
 
 /// The most messages processed per hold of the stream's lock.
 const BATCH_MAX: usize = 256;
+/// After this many units of [`long_step`], a search in a cluster goes on in the background. Its caller
+/// may be applying the meta group's entries, for which all accounts wait.
+const FOREGROUND_UNITS: u64 = 256 * 1024;
+/// With more filters, reading all messages once is quicker than a search for each.
+const SEARCHES_MAX: usize = 16;
 
 /// Whether the retention policy would keep a new message on this subject.
 pub fn is_wanted(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
@@ -142,6 +147,15 @@ impl Work for Done {
 /// removed or changed its filters, and when a stream is opened, since removals may not have been on
 /// disk. Blocks. Not to be called from within a delivery.
 pub fn enforce(stream: &Arc<Stream>) {
+    enforce_within(stream, FOREGROUND_UNITS);
+}
+
+/// As [`enforce`], on one of the account's threads.
+pub fn enforce_in_background(stream: &Arc<Stream>) {
+    enforce_within(stream, u64::MAX);
+}
+
+fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     let retention = stream.config().retention;
     let is_queue = retention == RetentionPolicy::WorkQueue;
     // In a cluster, the leader decides for all servers.
@@ -150,18 +164,26 @@ pub fn enforce(stream: &Arc<Stream>) {
     }
     // The consumers of MQTT sessions may have been in memory, and none of them may be back.
     if stream.num_consumers() > 0 || stream.name == "$MQTT_msgs" && !stream.ctx.is_clustered() {
-        remove_unneeded(stream, b">", 1);
+        remove_unneeded(stream, b">", 1, &mut budget);
     }
 }
 
 /// Removes the unneeded messages of `filter` from `next` on. It stops at the backlog of a consumer.
-fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64) {
-    let mut check = InterestCheck::new(stream);
-    while !check.are_all_needed(filter, next) {
-        let messages = stream.lock().subjects_from(Filter::of(filter), next);
-        let Some((last, _)) = messages.last() else { return };
+fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64, budget: &mut u64) {
+    let (mut check, last_seq) = (InterestCheck::new(stream), stream.state().last_seq);
+    while next <= last_seq && !check.are_all_needed(filter, next) {
+        if *budget == 0
+            && let Some(replica) = stream.replica()
+        {
+            return replica.enforce_retention_soon();
+        }
+        let ((last, gone), units) = long_step::measure(|| {
+            let messages = stream.lock().subjects_from(Filter::of(filter), next);
+            (messages.last().map(|(seq, _)| *seq), check.unneeded(&messages))
+        });
+        *budget = budget.saturating_sub(units);
+        let Some(last) = last else { return };
         next = last + 1;
-        let gone = check.unneeded(&messages);
         if !gone.is_empty() {
             service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
                 stream.remove_done(&gone, posts);
@@ -202,8 +224,12 @@ pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64
         // A consumer that skips messages has held some below its floor.
         let skips =
             config.opt_start_seq > 0 || config.deliver_policy == DeliverPolicy::LastPerSubject;
-        let from = if skips { 1 } else { from };
-        filters(config).for_each(|filter| remove_unneeded(stream, filter, from));
+        let (from, mut budget) = (if skips { 1 } else { from }, FOREGROUND_UNITS);
+        let mut remove = |filter| remove_unneeded(stream, filter, from, &mut budget);
+        match filters(config).count() > SEARCHES_MAX {
+            true => remove(b">"),
+            false => filters(config).for_each(remove),
+        }
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());
         stream.propose(&Purge { stream: name, last_seq, ..Purge::default() }.encode());

@@ -128,3 +128,15 @@ async fn deleting_a_consumer_reads_only_what_it_may_have_kept() {
     assert_eq!(delete(ahead).0, (MESSAGES - 100) / 2, "the other filter covers only half");
     assert_eq!(delete(narrow).0, 0);
 }
+
+#[tokio::test]
+async fn deleting_a_consumer_with_many_filters_reads_the_stream_once() {
+    const MESSAGES: u64 = 2_000;
+    let (bench, stream) = interest_stream();
+    reader(&stream, "", 0);
+    (0..MESSAGES).for_each(|n| bench.publish(&format!("s.{n}"), "", b""));
+    let filter_subjects = (0..1_000).map(|n| format!("*.x{n}")).collect();
+    let config = ConsumerConfig { filter_subjects, ..Default::default() };
+    let ((), work) = long_step::measure(|| consumer_removed(&stream, &config, 1));
+    assert!(work < 4 * MESSAGES, "{work}");
+}

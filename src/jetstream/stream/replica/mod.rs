@@ -394,7 +394,7 @@ impl Replica {
     pub fn enforce_retention_soon(self: &Arc<Self>) {
         self.soon(
             |replica| &replica.retention_scan_scheduled,
-            |replica| replica.stream.upgrade().iter().for_each(retention::enforce),
+            |replica| replica.stream.upgrade().iter().for_each(retention::enforce_in_background),
         );
     }
 

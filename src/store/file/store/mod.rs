@@ -127,9 +127,11 @@ pub struct FileStore {
     indexed: bool,
     /// Incremented by every change that invalidates a checkpoint in progress.
     epoch: u64,
-    /// Whether empty blocks are left to [`FileStore::maintain`], and whether there are any.
+    /// Whether empty blocks are left to [`FileStore::maintain`], and whether it has space to free.
     leaves_spent: bool,
     spent: bool,
+    /// Bytes of the messages that were removed since [`FileStore::check_dead_space`].
+    removed_bytes: u64,
     /// Whether the state differs from the index.
     dirty: bool,
     /// Whether the folder of blocks has entries that are not synced yet.

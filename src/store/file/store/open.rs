@@ -218,6 +218,7 @@ impl FileStore {
             epoch: 0,
             leaves_spent: false,
             spent: false,
+            removed_bytes: 0,
             dirty: true,
             dir_unsynced: true,
             folder: super::Folder::default(),

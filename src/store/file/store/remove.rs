@@ -5,6 +5,7 @@ use super::FileStore;
 use super::disk::Disk;
 use super::find::{behind, known};
 use super::message_block::{MessageBlock, Stamp};
+use crate::base::limits::DEAD_BYTES_MIN;
 use crate::ds::seq_set::SeqSet;
 use crate::store::message;
 use crate::store::stream::StoreError;
@@ -127,6 +128,18 @@ impl FileStore {
         self.totals.bytes = self.totals.bytes.saturating_sub(gone.len);
         self.effects.messages -= 1;
         self.effects.bytes -= gone.len as i64;
+        self.removed_bytes += gone.len;
+        if self.removed_bytes > DEAD_BYTES_MIN.max(self.totals.bytes) {
+            self.check_dead_space();
+        }
+    }
+
+    /// Asks for maintenance if the files consist mostly of removed messages, which no limit counts.
+    #[cold]
+    pub(super) fn check_dead_space(&mut self) {
+        let used: u64 = self.blocks.iter().map(|block| block.len()).sum();
+        self.spent |= used > 2 * self.totals.bytes + DEAD_BYTES_MIN;
+        self.removed_bytes = 0;
     }
 
     /// Updates the state of the subject in `self.subject` after message `seq` was removed from
