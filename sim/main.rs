@@ -24,6 +24,11 @@ use nats_server::base::sim::World;
 use plan::Plan;
 use std::process::ExitCode;
 
+/// The server's allocator, which is quicker than glibc's.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const USAGE: &str = "usage: scripts/sim replay SEED [--messages | --events]
        scripts/sim search FIRST COUNT [--step N] [--jobs N] [--seconds N] [--first-failure]
        scripts/sim compare SEED";
