@@ -545,3 +545,21 @@ fn replicas_that_wait_for_messages_which_nobody_has_are_unhealthy() {
         assert_eq!(cluster.unhealthy().await, [0, 1, 2]);
     });
 }
+
+#[test]
+fn a_power_cut_does_not_undo_a_repair() {
+    let mark = Path::new("/data/jetstream/$G/streams/S/damaged.idx");
+    with_cluster(async move |cluster| {
+        cluster.create(3).await;
+        cluster.publish().await;
+        for at in [0, 1, 2].repeat(3) {
+            cluster.servers[at].0.env().fs().replace(mark, b"1", 0o600).unwrap();
+            cluster.restart(at).await;
+            cluster.servers[at].0.die(Death::PowerCut);
+            let process = cluster.servers[at].0.host().start();
+            assert!(process.env().fs().read(mark).is_err());
+            cluster.servers[at] = start(process).await;
+            cluster.world.sleep(SETTLE).await;
+        }
+    });
+}

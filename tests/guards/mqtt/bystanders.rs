@@ -2,7 +2,7 @@
 
 use super::Broker;
 use super::client::{QOS0, RETAIN, packet, text};
-use crate::kit::{ACCOUNTS, Client};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, cluster_of, eventually, free_port};
 use serde_json::json;
 
 /// The number of the server's network threads.
@@ -68,4 +68,31 @@ fn searches_of_retained_messages_take_few_threads() {
         most = most.max(threads());
     }
     assert!(most < before + 5 * workers(), "from {before} to {most} threads");
+}
+
+#[test]
+fn a_route_stays_open_during_one_long_delivery() {
+    let ports = [free_port(), free_port()];
+    let mut servers = cluster_of(2, &format!("{JETSTREAM}{ACCOUNTS}"), |server, at, config| {
+        let config = config.replace("cluster {", "cluster { ping_interval: '2s',");
+        let mqtt = format!("mqtt {{ listen: 127.0.0.1:{}, stream_replicas: 1 }}", ports[at]);
+        server.configure(&format!("{config}\n{mqtt}"));
+    });
+    let broker = Broker { server: servers.remove(1), mqtt: ports[1] };
+    let filter = |bits: usize| {
+        format!("a{}", String::from_iter((0..10).map(|at| ["/a", "/+"][bits >> at & 1])))
+    };
+    let filters = Vec::from_iter((0..1024).map(filter));
+    let mut devices = Vec::from_iter((0..32).map(|n| broker.device(&format!("d{n}"), "a")));
+    devices.iter_mut().for_each(|device| drop(device.subscribe(&filters, 0)));
+    let uptime_s = || {
+        let uptime = servers[0].get("/varz")["uptime"].as_str().unwrap().replace('s', "");
+        uptime.split('m').fold(0, |sum, part| 60 * sum + part.parse::<u64>().unwrap())
+    };
+    // Each subscription searches this block for the message's expiry.
+    let block = format!("NATS/1.0\r\nX: {}\r\n\r\n", "Nmqtt-Expires".repeat(75_000));
+    let (mut publisher, began) = (servers[0].client("a"), uptime_s());
+    publisher.send(format!("HPUB a{} {1} {1}\r\n{block}\r\n", ".a".repeat(10), block.len()));
+    eventually("four PINGs were due", || (uptime_s() > began + 8).then_some(()));
+    assert!(!(servers[0].log() + &broker.log()).contains("Stale Connection"));
 }
