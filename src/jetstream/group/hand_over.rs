@@ -5,12 +5,13 @@
 //! Meanwhile clients get "no responders", and retry. Each wait is short; what outlasts it is lost
 //! as in a crash.
 
-use super::Group;
+use super::{Group, Status};
 use crate::broker::Account;
 use crate::jetstream::common::request::CededTerm;
 use crate::raft::wire::PeerId;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -54,6 +55,7 @@ impl Group {
         } else {
             state.hand_over = Some(Box::new(Requested { term, preferred, callers: vec![caller] }));
             let (group, since) = (self.name.clone(), self.ctx.hub.env.clock().now());
+            self.ceded_meta_index.store(u64::MAX, Ordering::Relaxed);
             *self.ceded.lock() = Some(Arc::new(CededTerm { group, term, since }));
             drop(state);
             self.ctx.tasks.spawn_blocking_task(HandOver { group: self.clone(), term }.run());
@@ -78,6 +80,24 @@ impl Group {
         let ceded = self.ceded.lock().clone()?;
         let is_recent = self.ctx.hub.env.clock().now().since(ceded.since) < CEDED_FOR;
         (is_recent && self.led_term().is_none_or(|term| term == ceded.term)).then_some(ceded)
+    }
+
+    /// Notes that another member leads. Returns whether this one has just handed over.
+    pub fn note_successor(&self) -> bool {
+        let meta = self.meta_after_hand_over();
+        meta.map(|meta| self.ceded_meta_index.fetch_min(meta.last.1, Ordering::Relaxed)).is_some()
+    }
+
+    /// Whether this former leader responds to the assignment that is being applied, since its successor
+    /// may have applied that before it led.
+    pub fn responds_for_successor(&self) -> bool {
+        let last = self.ceded_meta_index.load(Ordering::Relaxed);
+        self.meta_after_hand_over().is_some_and(|meta| meta.applied < last)
+    }
+
+    fn meta_after_hand_over(&self) -> Option<Status> {
+        self.ceded_term()?;
+        Some(self.node.upgrade()?.meta_group()?.status())
     }
 
     /// Whether API requests wait here for the next leader.

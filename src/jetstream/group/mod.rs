@@ -125,6 +125,8 @@ pub struct Group {
     progressed: Option<AtomicU64>,
     /// The last term that this member has handed over.
     ceded: Mutex<Option<Arc<CededTerm>>>,
+    /// The end of the meta log when it first heard the successor; see [`Group::responds_for_successor`].
+    ceded_meta_index: AtomicU64,
     /// An invariant has failed.
     aborted: AtomicBool,
     syncs: OnceLock<CommitHandle>,
@@ -266,6 +268,7 @@ impl Group {
             ),
             last_health: Mutex::new(Rank::Leaf, None),
             ceded: Mutex::new(Rank::Leaf, None),
+            ceded_meta_index: AtomicU64::new(0),
             progressed,
             aborted: AtomicBool::new(false),
             syncs: OnceLock::new(),

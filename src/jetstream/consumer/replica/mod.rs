@@ -392,7 +392,7 @@ impl Replica {
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
-    /// if this server leads, so the caller must respond. Blocks.
+    /// if the caller must respond, as on the leader. Blocks.
     pub(in crate::jetstream) fn defer_response(
         &self,
         assignment: &Arc<ConsumerAssignment>,
@@ -400,6 +400,10 @@ impl Replica {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
             self.deferred_responses.lock().push(assignment.clone());
+        } else if !assignment.config.sourcing
+            && self.group().is_some_and(|group| group.responds_for_successor())
+        {
+            return false;
         }
         !self.leads()
     }

@@ -274,7 +274,8 @@ impl Replica {
                     // The new leader responds to these requests, unless it saw them before a
                     // hand-over. A source's request needs the leader, and is repeated.
                     let mut deferred = std::mem::take(&mut *self.deferred_responses.lock());
-                    deferred.retain(|it| group.ceded_term().is_some() && !it.config.sourcing);
+                    let has_ceded = group.note_successor();
+                    deferred.retain(|it| has_ceded && !it.config.sourcing);
                     deferred.iter().for_each(|assignment| consumer.respond_to(assignment));
                 } else if self.leads() && !group.status().has_quorum {
                     consumer.report_quorum_lost();

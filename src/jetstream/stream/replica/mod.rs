@@ -329,6 +329,12 @@ impl Replica {
                 return false;
             }
             self.deferred_responses.lock().push((assignment.clone(), false));
+        } else if !self.leads()
+            && self.group().is_some_and(|group| group.responds_for_successor())
+            && let Some(stream) = self.stream.upgrade()
+            && let Some(account) = stream.account.upgrade()
+        {
+            stream.respond_to(&account, assignment, false);
         }
         !self.leads()
     }

@@ -69,7 +69,9 @@ impl Replica {
         if leader.is_some() && !is_elected {
             // The new leader responds to these requests, unless it saw them before a hand-over.
             let deferred = std::mem::take(&mut *self.deferred_responses.lock());
-            if let Some(account) = group.ceded_term().and_then(|_| stream.account.upgrade()) {
+            if group.note_successor()
+                && let Some(account) = stream.account.upgrade()
+            {
                 for (assignment, is_new) in deferred {
                     stream.respond_to(&account, &assignment, is_new);
                 }
