@@ -11,7 +11,7 @@ use super::service::Service;
 use super::sub::Subscription;
 use crate::auth::permissions::Checker;
 use crate::auth::responses::ReplyTracker;
-use crate::base::limits::POSTPONED_MAX;
+use crate::base::limits::{POSTPONED_MAX, REQUEST_INFO_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, net::Stream};
 use crate::model::ClientInfo;
@@ -335,7 +335,11 @@ impl Endpoint {
     /// trip time. `None` for a service.
     pub fn client_info(&self, share: bool) -> Option<ClientInfo> {
         let owner = self.owner()?;
-        Some(if share { self.out.hub().locate(owner.info()) } else { owner.public_info() })
+        let info = if share { self.out.hub().locate(owner.info()) } else { owner.public_info() };
+        // Each request or report carries a copy.
+        let chosen = [&info.name, &info.lang, &info.version, &info.user, &info.jwt];
+        let is_long = chosen.iter().map(|text| text.len()).sum::<usize>() > REQUEST_INFO_MAX;
+        Some(if is_long { info.shortened() } else { info })
     }
 
     /// How log lines name the connection.

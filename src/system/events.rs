@@ -199,8 +199,9 @@ impl Observer for System {
 }
 
 impl SystemPublisher for System {
-    fn publish_plain(&self, subject: &str, payload: Vec<u8>) {
-        self.send(self.message(subject, Body::Plain(payload)));
+    fn publish_for(&self, account: &str, subject: &str, payload: Vec<u8>) {
+        let message = self.message(subject, Body::Plain(payload));
+        self.queue(Lane::Of(account), Job::PublishFor(account.to_owned(), message));
     }
 }
 

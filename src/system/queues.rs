@@ -16,6 +16,8 @@ use std::sync::Arc;
 pub(super) enum Job {
     Respond(Request),
     Publish(Message),
+    /// A message of the system account that the account of this name causes.
+    PublishFor(String, Message),
 }
 
 impl Job {
@@ -24,6 +26,7 @@ impl Job {
     fn adds_to_backlog(&self) -> Option<&str> {
         let (tenant, account) = match self {
             Self::Respond(request) => (request.tenant.as_deref()?, &request.account),
+            Self::PublishFor(tenant, message) => (tenant.as_str(), &message.account),
             Self::Publish(Message { account, .. }) if account.is_system => return None,
             Self::Publish(Message { account, .. }) => (account.name.as_str(), account),
         };
@@ -71,7 +74,7 @@ impl System {
         };
         let bytes = match &job {
             Job::Respond(request) => request.bytes(),
-            Job::Publish(message) => message.bytes(),
+            Job::Publish(message) | Job::PublishFor(_, message) => message.bytes(),
         };
         match pick(&self.queues).push(owner, job, bytes) {
             Pushed::Waits => {}
@@ -103,7 +106,7 @@ impl System {
             }
             match job {
                 _ if self.has_ended() => {}
-                Job::Publish(message) => self.publish(&message),
+                Job::Publish(message) | Job::PublishFor(_, message) => self.publish(&message),
                 Job::Respond(request) => {
                     if catch_unwind(AssertUnwindSafe(|| self.respond(&request))).is_err() {
                         let subject = &request.subject;

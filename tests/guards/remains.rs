@@ -44,3 +44,23 @@ fn long_reply_subjects_are_not_kept_for_latency() {
     leaf.flush();
     assert!(server.peak_memory() < before + 40);
 }
+
+#[test]
+fn a_latency_report_has_no_long_name() {
+    let server = Server::start(
+        "max_control_line: 64KB, system_account: SYS, accounts { SYS {}
+          A { users: [{user: a, password: a}]
+              exports: [{service: work, latency: {sampling: 100, subject: took}}] }
+          B { users: [{user: b, password: b}]
+              imports: [{service: {account: A, subject: work}, share: true}] } }",
+    );
+    let mut service = server.client("a");
+    let (_, reports) = (service.subscribe("work"), service.subscribe("took"));
+    service.flush();
+    let fields = json!({"user": "b", "pass": "b", "name": "n".repeat(50_000)});
+    let mut requester = Client::connect(server.port, &fields);
+    requester.send("SUB r 99\r\nPUB work r 0\r\n\r\n");
+    requester.flush();
+    requester.send("UNSUB 99\r\n");
+    assert_eq!(service.next(reports).json()["requestor"]["name"].as_str().unwrap().len(), 256);
+}

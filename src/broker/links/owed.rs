@@ -64,7 +64,7 @@ impl Owed {
 
     /// About the memory that it takes.
     #[inline]
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         size_of::<Self>() + self.reply.len() + self.measured.as_ref().map_or(0, |one| one.bytes)
     }
 

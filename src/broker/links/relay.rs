@@ -605,9 +605,17 @@ impl Relay {
         for exporter in self.exporters.load().iter().filter_map(Weak::upgrade) {
             let Some(relay) = exporter.links.relay.get().cloned() else { continue };
             let forgiven = relay.debts.forgive(&account, subject);
-            if forgiven.iter().any(|owed| owed.measured.is_some()) {
+            if forgiven.iter().any(|owed| owed.measured.is_some())
+                && relay.reports.bytes() < WAITING_REPORTS_MAX
+            {
+                let (mut held, account) = (relay.reports.hold(), account.clone());
+                held.set(forgiven.iter().map(Owed::bytes).sum());
                 // Publish from a task, since a delivery may be in progress on this thread.
-                self.hub.tasks.spawn(async move { relay.give_up(&forgiven, Outcome::Abandoned) });
+                self.hub.tasks.spawn(async move {
+                    let _turn = account.turns.lock().await;
+                    relay.give_up(&forgiven, Outcome::Abandoned);
+                    drop(held);
+                });
             }
         }
     }

@@ -28,8 +28,8 @@ pub const LATENCY_SUBJECT: &str = "$SYS.LATENCY.M2";
 
 /// Publishes in the system account.
 pub trait SystemPublisher: Send + Sync + fmt::Debug {
-    /// Publishes a message. Must not be called during a delivery.
-    fn publish_plain(&self, subject: &str, payload: Vec<u8>);
+    /// Publishes a message within the limits of the account that causes it.
+    fn publish_for(&self, account: &str, subject: &str, payload: Vec<u8>);
 }
 
 /// The measurement that the responder's server sends. Go: `remoteLatency`.
@@ -156,7 +156,8 @@ pub(in super::super) fn time_request(by: &Publisher<'_>, subject: &[u8], reply: 
         let responder = serde_json::to_value(responder).ok();
         let m2 = ResponderPart { status: 200, responder, start, service, total };
         if let Some(system) = system.upgrade() {
-            system.publish_plain(&to, json::compact(&RemoteLatency { account, req_id, m2 }));
+            let part = RemoteLatency { account, req_id, m2 };
+            system.publish_for(&part.account, &to, json::compact(&part));
         }
     });
 }

@@ -64,6 +64,8 @@ impl ReadProgress {
     pub(super) const INTERVAL: Duration = Duration::from_millis(250);
     /// Time between two looks for a long step; well below the default `write_deadline`.
     const LOOK: Duration = Duration::from_secs(3);
+    /// A reader whose step takes this long may never return, and only a new connection would help.
+    const STUCK: Duration = Duration::from_secs(600);
     /// More input than this in an interval lets the peer's writes go on by themselves.
     const SLOW_BYTES: usize = 1 << 20;
 
@@ -83,7 +85,7 @@ impl ReadProgress {
     /// Reports in place of a reader whose one step is long, such as a message with very many subscribers.
     fn report_long_step(connection: &Connection, now: Mono) {
         let mut pulse = connection.pulse();
-        if pulse.is_handling && now.since(pulse.last_in) >= Self::INTERVAL {
+        if pulse.is_handling && (Self::INTERVAL..Self::STUCK).contains(&now.since(pulse.last_in)) {
             pulse.pings_out = 0;
             drop(pulse);
             connection.send(b"PONG\r\n");
