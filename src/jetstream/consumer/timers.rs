@@ -23,6 +23,8 @@ const BOUND_AFTER: Duration = Duration::from_millis(1);
 /// The time between two attempts to remove an inactive consumer. A request to the meta leader may
 /// get lost.
 const REMOVE_AGAIN: Duration = Duration::from_secs(5);
+/// How long each attempt waits for a quorum.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs the consumer through its timer when its deliver subject gets or loses its subscribers.
 #[derive(Debug)]
@@ -158,11 +160,20 @@ impl Consumer {
 
     /// Asks the cluster to delete the consumer.
     fn request_deletion(&self) {
-        if let Some(replica) = self.replica().filter(|replica| replica.leads())
-            && let Some(node) = replica.node()
-        {
-            node.forward(&Change::ConsumerGone(Arc::new(replica.assignment().for_removal())));
-        }
+        let Some(replica) = self.replica().filter(|replica| replica.leads()) else { return };
+        // A leader that is cut off does not see the clients of its successor.
+        let confirmed = replica.group().map(|group| group.confirm_read());
+        let clock = self.ctx.hub.env.clock().clone();
+        self.ctx.tasks.spawn_blocking_task(async move {
+            if let Some(confirmed) = confirmed
+                && clock.timeout(CONFIRMED_WITHIN, confirmed).await != Some(Ok(()))
+            {
+                return;
+            }
+            if let Some(node) = replica.node() {
+                node.forward(&Change::ConsumerGone(Arc::new(replica.assignment().for_removal())));
+            }
+        });
     }
 
     /// Schedules the saving of changed state, and sets the next deadline.

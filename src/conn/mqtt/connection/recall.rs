@@ -52,7 +52,8 @@ struct Cluster {
 #[serde(default)]
 struct Follower {
     current: bool,
-    offline: bool,
+    /// It is assigned, but no member yet.
+    pending: bool,
     /// Nanoseconds since its leader heard it; 0 if that never happened.
     active: i64,
 }
@@ -168,7 +169,7 @@ impl Connection {
     /// taken to be gone, or its client could never connect again.
     async fn recall_in_rounds(&self, link: &Link, scope: Scope) -> Result<(), ApiError> {
         let (clock, endpoint) = (self.inner.who.hub.env.clock(), &self.client.endpoint);
-        let (mut consumers, mut had_quorum) = (consumers_in(link, scope), true);
+        let mut consumers = consumers_in(link, scope);
         for _ in 0..ROUNDS {
             let end = clock.now().after(ELECTION_MAX);
             // A closed connection must not keep the session from its client's next one.
@@ -178,19 +179,18 @@ impl Connection {
             let answers = all(answers).await.into_iter().filter_map(Result::transpose);
             let pending = answers.collect::<Result<Vec<_>, _>>()?;
             if pending.is_empty() {
-                return Ok(());
+                break;
             }
-            had_quorum &= pending.iter().flat_map(|one| &one.info.cluster).all(Cluster::has_quorum);
             self.reject_missing(link, &pending, &may_wait).await?;
             let has_found_all = may_wait();
             let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
             let has_all = clock.timeout(GATHERING_MAX, has_all).await.is_some();
             if has_found_all && has_all || endpoint.closing().is_some() {
-                return Ok(());
+                break;
             }
             consumers = pending.into_iter().map(|one| (one.stream, one.config)).collect();
         }
-        if had_quorum { Ok(()) } else { Err(ApiError::no_leader()) }
+        Ok(())
     }
 
     /// The state of a consumer, if it has deliveries without an ack.
@@ -314,17 +314,16 @@ async fn info_of_leader(
 
 impl Cluster {
     fn is_led(&self) -> bool {
-        !self.leader.is_empty() || self.replicas.is_empty()
+        self.replicas.is_empty() || !self.leader.is_empty() && self.has_quorum()
     }
 
     /// A leader without a quorum answers questions for a while, but delivers nothing.
     fn has_quorum(&self) -> bool {
         /// One and a half heartbeats.
         const SILENCE_NS: i64 = 1_500_000_000;
-        let is_heard = |one: &&Follower| {
-            !one.offline && one.active < SILENCE_NS && (one.active > 0 || one.current)
-        };
-        2 * self.replicas.iter().filter(is_heard).count() >= self.replicas.len()
+        let is_heard = |one: &&Follower| one.active < SILENCE_NS && (one.active > 0 || one.current);
+        let members = self.replicas.iter().filter(|one| !one.pending);
+        2 * members.clone().filter(is_heard).count() >= members.count()
     }
 }
 
