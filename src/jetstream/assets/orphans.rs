@@ -46,7 +46,7 @@ impl Assets {
         accounts.retain(|dir| !self.list(&dir.join(layout::STREAMS)).is_empty());
         let was_alone = fs.metadata(&Group::dir(&self.ctx, "")).is_err();
         for dir in accounts.iter().filter(|_| was_alone) {
-            if let Err(e) = fs.create_dir_all(&dir.join(ADOPT)) {
+            if let Err(e) = fs.create_dir_all(&dir.join(ADOPT)).and_then(|()| fs.sync_dir(dir)) {
                 self.ctx.hub.log.warn(format_args!("Streams in {dir:?} will not be adopted: {e}"));
             }
         }
@@ -75,7 +75,9 @@ impl Assets {
         log.info(format_args!("Removing '{account} > {name}', which the cluster has deleted"));
         // A crash must not leave a part of the folder under its name.
         let leftover = dir.with_file_name(format!(".deleted.{}", self.ctx.now_ns()));
-        fs.rename(dir, &leftover).and_then(|()| fs.remove_dir_all(&leftover))
+        fs.rename(dir, &leftover)?;
+        dir.parent().map_or(Ok(()), |parent| fs.sync_dir(parent))?;
+        fs.remove_dir_all(&leftover)
     }
 
     /// Discards the folder of a purged stream whose account has no JetStream here. The next sweep
@@ -175,7 +177,11 @@ impl Assets {
                 self.discard(account_name, &dir, is_deleted)?;
             }
         }
-        if adopts && is_done { fs.remove_dir_all(&marker) } else { Ok(()) }
+        if adopts && is_done {
+            fs.remove_dir_all(&marker)?;
+            fs.sync_dir(&self.ctx.dir.join(account_name))?;
+        }
+        Ok(())
     }
 
     /// The assignments of a stream on disk and of its consumers, if it fits among the cluster's

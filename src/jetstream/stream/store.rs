@@ -60,8 +60,11 @@ impl Store {
         let info = FileStreamInfo { created, config: config.clone() };
         let options = Options { keys: ctx.keys(&account.account.name), block_len_max: None };
         let dir = account.dir().join(&config.name);
-        let opened = FileStore::adopt(&ctx.hub.env, &dir, &info, options, ctx.now_ns())?;
-        Ok(opened.map(|opened| Self::opened(ctx, &dir, opened)))
+        let opened =
+            FileStore::adopt(&ctx.hub.env, &dir, &info, options, ctx.now_ns(), &|found| {
+                super::replica::mark_holes(ctx, &dir, found)
+            })?;
+        Ok(opened.map(|opened| Self::opened(ctx, opened)))
     }
 
     /// Opens the store in a folder. Also returns its configuration and creation time. Blocks.
@@ -71,18 +74,19 @@ impl Store {
     ) -> Result<(Self, StreamConfig, Time), OpenError> {
         let ctx = &account.ctx;
         let options = Options { keys: ctx.keys(&account.account.name), block_len_max: None };
-        let opened = FileStore::open(&ctx.hub.env, dir, options, ctx.now_ns())?;
+        let opened = FileStore::open_with(&ctx.hub.env, dir, options, ctx.now_ns(), &|found| {
+            super::replica::mark_holes(ctx, dir, found)
+        })?;
         let (config, created) = (opened.store.config().clone(), opened.store.created());
-        Ok((Self::opened(ctx, dir, opened), config, created))
+        Ok((Self::opened(ctx, opened), config, created))
     }
 
     /// Logs the damage that recovery found.
-    fn opened(ctx: &Context, dir: &Path, opened: Opened) -> Self {
+    fn opened(ctx: &Context, opened: Opened) -> Self {
         let name = &opened.store.config().name;
         for fix in &opened.fixes {
             ctx.hub.log.warn(format_args!("Stream '{name}' has damage in {fix}"));
         }
-        super::replica::mark_holes(ctx, dir, &opened.fixes, opened.store.last_seq());
         Self::file(opened.store)
     }
 

@@ -116,7 +116,8 @@ pub enum Purge {
 
 /// Reads the directory of a stream like [`recover::stream`] and repairs what it can.
 ///
-/// `verify` and `now_ns` have the same meaning as in [`Options`].
+/// `verify` and `now_ns` have the same meaning as in [`Options`]. `on_damage` is called before
+/// the repair removes the traces of the damage.
 ///
 /// # Errors
 ///
@@ -126,6 +127,7 @@ pub fn repair(
     place: &mut Place<'_>,
     verify: bool,
     now_ns: Option<i64>,
+    on_damage: &dyn Fn(&Recovered),
 ) -> Result<Repaired, RecoverError> {
     let options = Options { keys: place.keys, verify, now_ns };
     let purge = finish_interrupted_purge(place.fs, place.dir)?;
@@ -134,6 +136,7 @@ pub fn repair(
     if stream.damage.is_empty() {
         return Ok(Repaired { stream, purge, fixes: Vec::new() });
     }
+    on_damage(&stream);
     let done = Repair { name: recover::name(place.dir), place, found: &stream }.run()?;
     let damage = std::mem::take(&mut stream.damage);
     let fixes = damage.into_iter().zip(done).map(|(damage, done)| Fix { damage, done }).collect();

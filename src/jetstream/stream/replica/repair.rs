@@ -10,8 +10,7 @@ use crate::jetstream::context::Context;
 use crate::jetstream::group::{Group, Transition};
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::{AppendEntry, EntryKind};
-use crate::store::file::recover::Remedy;
-use crate::store::file::repair::Fix;
+use crate::store::file::recover::{Damage, Recovered, Remedy};
 use crate::store::stream::{Filter, StoreError, StoredMessage};
 use crate::store::stream_state::EncodedStreamState;
 use std::io::ErrorKind;
@@ -26,16 +25,17 @@ const SCRUB_STEP: (usize, usize) = (1024, 256 << 10);
 /// Time between two steps of the scrub.
 const SCRUB_PAUSE: Duration = Duration::from_millis(5);
 
-/// Marks the stream as damaged if recovery left holes up to `last_seq`. A lost tail needs no mark:
+/// Marks the stream as damaged if recovery has found holes. A lost tail needs no mark:
 /// the log or a catch-up restores it. Nor do lost tombstones: the snapshot and the log name what is
 /// deleted.
-pub fn mark_holes(ctx: &Context, dir: &Path, fixes: &[Fix], last_seq: u64) {
-    let first_lost = |fix: &Fix| match (fix.damage.remedy, fix.damage.seqs) {
+pub fn mark_holes(ctx: &Context, dir: &Path, found: &Recovered) {
+    let first_lost = |damage: &Damage| match (damage.remedy, damage.seqs) {
         (Remedy::Rewrite | Remedy::Remove, _) | (Remedy::Cut, None) => None,
         (_, Some((first, _))) => Some(first),
-        (_, None) => fix.damage.intact_until.checked_add(1),
+        (_, None) => damage.intact_until.checked_add(1),
     };
-    let first = fixes.iter().filter_map(first_lost).min();
+    let (first, last_seq) =
+        (found.damage.iter().filter_map(first_lost).min(), found.totals.last_seq);
     if let Some(first) = first.filter(|first| ctx.is_clustered() && *first <= last_seq) {
         mark(ctx, dir, first);
     }

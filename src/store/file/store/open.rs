@@ -149,6 +149,7 @@ impl FileStore {
         info: &FileStreamInfo,
         options: Options,
         now_ns: i64,
+        on_damage: &dyn Fn(&Recovered),
     ) -> Result<Option<Opened>, OpenError> {
         let mut place = Place {
             fs: env.fs(),
@@ -159,7 +160,7 @@ impl FileStore {
         if !adopt::adopt(&mut place, info)? {
             return Ok(None);
         }
-        Self::open(env, dir, options, now_ns).map(Some)
+        Self::open_with(env, dir, options, now_ns, on_damage).map(Some)
     }
 
     /// Opens a stream's directory, whose name must be the stream's. Repairs damage or sets it
@@ -170,6 +171,20 @@ impl FileStore {
     /// with the configured keys, or if its configuration may be damaged so that messages would be
     /// lost. Nothing changes then.
     pub fn open(env: &Env, dir: &Path, options: Options, now_ns: i64) -> Result<Opened, OpenError> {
+        Self::open_with(env, dir, options, now_ns, &|_| ())
+    }
+
+    /// As [`FileStore::open`], and calls `on_damage` before it repairs any.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn open_with(
+        env: &Env,
+        dir: &Path,
+        options: Options,
+        now_ns: i64,
+        on_damage: &dyn Fn(&Recovered),
+    ) -> Result<Opened, OpenError> {
         let mut entropy = |buf: &mut [u8]| env.entropy(buf);
         let mut converted = Converted::default();
         let keys = options.keys.as_deref();
@@ -181,7 +196,7 @@ impl FileStore {
             convert::check_interrupted(env.fs(), dir, None)?;
         }
         let mut place = Place { fs: env.fs(), dir, keys, entropy: &mut entropy };
-        let repaired = repair::repair(&mut place, false, Some(now_ns))?;
+        let repaired = repair::repair(&mut place, false, Some(now_ns), on_damage)?;
         let Recovered { info, totals, blocks, subjects, index, messages_dir, key, .. } =
             repaired.stream;
         let config = info.config;
