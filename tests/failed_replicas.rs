@@ -563,3 +563,16 @@ fn a_power_cut_does_not_undo_a_repair() {
         }
     });
 }
+
+#[test]
+fn a_message_expires_although_a_transform_would_move_its_marker() {
+    with_cluster(async |cluster| {
+        let config = json!({
+            "name": "S", "num_replicas": 3, "subject_transform": {"src": ">", "dest": "to.>"},
+            "max_age": 1_000_000_000, "subject_delete_marker_ttl": 1_000_000_000,
+        });
+        cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
+        assert_eq!(cluster.publish().await, Some(1));
+        assert!((0..3).all(|at| cluster.stream(at).state().messages == 0));
+    });
+}

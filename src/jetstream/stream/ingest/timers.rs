@@ -196,9 +196,9 @@ impl Turn<'_> {
         let mut effects = Effects::default();
         self.take_effects(&mut effects);
         for expired in std::mem::take(&mut effects.expired) {
-            if !self.sends_acks() {
-                // The leader proposes the removal or the marker.
-            } else if expired.marker {
+            if !self.sends_acks() || expired.marker && self.is_congested() {
+                // The leader proposes the removal or the marker. Until then the store repeats it.
+            } else if expired.marker && !self.would_misplace_marker(&expired.subject) {
                 self.store_delete_marker(&expired.subject);
             } else if self.is_replicated() {
                 self.propose_removal(expired.seq);
@@ -206,6 +206,11 @@ impl Turn<'_> {
                 return self.store_failed(e);
             }
         }
+    }
+
+    /// Replicas transform the subject of every entry, also of a marker.
+    fn would_misplace_marker(&mut self, subject: &[u8]) -> bool {
+        self.is_replicated() && *self.rules.subject(subject, &mut self.ingest.rng) != *subject
     }
 
     /// Replaces a subject's messages with a delete marker.
