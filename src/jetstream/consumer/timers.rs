@@ -164,7 +164,7 @@ impl Consumer {
         // A leader that is cut off does not see the clients of its successor.
         let confirmed = replica.group().map(|group| group.confirm_read());
         let clock = self.ctx.hub.env.clock().clone();
-        self.ctx.tasks.spawn_blocking_task(async move {
+        self.ctx.tasks.spawn_abortable(async move {
             if let Some(confirmed) = confirmed
                 && clock.timeout(CONFIRMED_WITHIN, confirmed).await != Some(Ok(()))
             {
