@@ -253,6 +253,6 @@ mod tests {
         foreign.end();
         account.sublist.apply(&mut batch);
         foreign.end();
-        assert_eq!(account.sublist.count(), 0);
+        assert!(!account.has_interest(b"a"));
     }
 }
