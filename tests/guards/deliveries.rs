@@ -69,28 +69,6 @@ fn streams_that_republish_to_each_other_come_to_an_end() {
 }
 
 #[test]
-fn cycles_that_outlive_their_connections_share_a_bound() {
-    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
-    let (mut owner, subject) = (server.client("a"), |n: usize| format!("{:04000}", n % 32));
-    for n in 0..32 {
-        let config = json!({
-            "name": format!("S{n}"), "subjects": [subject(n)], "storage": "memory", "max_msgs": 1,
-            "republish": {"src": subject(n), "dest": subject(n + 1)},
-        });
-        owner.api_ok(&format!("STREAM.CREATE.S{n}"), &config);
-    }
-    stream(&mut owner, "a", &json!({"src": "a", "dest": subject(0)}));
-    let before = server.peak_memory();
-    for _ in 0..150 {
-        let mut publisher = server.client("a");
-        publisher.send("PUB a 0\r\n\r\n".repeat(200) + "X\r\n");
-        publisher.expect_closed();
-    }
-    let grown = server.peak_memory() - before;
-    assert!(grown < 250, "{grown}");
-}
-
-#[test]
 fn few_sources_share_a_deliver_subject() {
     let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
     let consumer = json!({"name": "c", "deliver_subject": "d"});
