@@ -23,6 +23,7 @@ pub use policies::{
 };
 pub use rate::{Rate, RateError};
 pub use state::{ConsumerState, LostStreamData, Pending, SequencePair, SimpleState, StreamState};
+pub(crate) use stream::short_hash_of_bytes;
 pub use stream::{
     ExternalStream, Placement, RePublish, StreamConfig, StreamConsumerLimits, StreamConsumerSource,
     StreamSource, SubjectTransformConfig, short_hash,

@@ -183,6 +183,11 @@ impl StreamSource {
 
 /// Hashes a name to eight base-62 characters.
 pub fn short_hash(name: &str) -> String {
+    short_hash_of_bytes(name.as_bytes())
+}
+
+/// Like [`short_hash`], for what may not be text.
+pub(crate) fn short_hash_of_bytes(name: &[u8]) -> String {
     const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let hash = Sha256::digest(name);
     hash.iter().take(8).map(|byte| char::from(DIGITS[usize::from(byte % 62)])).collect()

@@ -1,10 +1,11 @@
 //! Wills and the order of messages while JetStream does not answer. The tests take its subjects
 //! away, and play the other server of a cluster.
 
-use crate::client::Hello;
+use crate::client::{Hello, Mqtt};
 use crate::kit::{Client, eventually};
 use crate::packets::*;
 use crate::{Broker, USERS};
+use nats_server::model::short_hash;
 use serde_json::{Value, json};
 
 fn set_subject(nats: &mut Client, stream: &str, subject: &str) {
@@ -70,6 +71,46 @@ fn an_adopter_whose_write_takes_effect_late_publishes_the_will() {
         answer_pings(&mut nats);
         nats.drain(wills).pop()
     });
+}
+
+#[test]
+fn an_adoption_just_before_a_connect_is_no_takeover() {
+    let broker = Broker::start();
+    let mut nats = broker.client("all");
+    let _first = broker.device("first");
+    set_subject(&mut nats, "$MQTT_sess", "away");
+    let writes = nats.subscribe("$MQTT.sess.*");
+    nats.flush();
+    std::thread::scope(|threads| {
+        let connecting = threads.spawn(|| broker.device("device"));
+        let write = nats.next(writes);
+        set_subject(&mut nats, "$MQTT_sess", "$MQTT.sess.>");
+        let hash = write.subject.rsplit('.').next().unwrap();
+        nats.publish(&write.subject, &format!("$MQTT.JSA.other.SP.{hash}.rs-1"), "", &write.body);
+        nats.flush();
+        nats.publish(&write.subject, &write.reply, &write.headers, &write.body);
+        nats.flush();
+        connecting.join().unwrap().is_quiet();
+    });
+}
+
+#[test]
+fn a_connect_that_its_client_has_given_up_leaves_no_will() {
+    let broker = Broker::start();
+    let (mut watcher, mut nats) = (broker.device("watcher"), broker.client("all"));
+    watcher.subscribe("status", 0);
+    // The CONNECT waits for the other server to publish this will.
+    let v5 = json!({"expiry": 600, "left": 1, "will": {"seq": 999}});
+    let record = json!({"id": "device", "origin": "other", "v5": v5});
+    nats.request(&format!("$MQTT.sess.{}", short_hash("device")), "", record.to_string());
+    let texts = ["status", "offline", "all", "all"].map(text).concat();
+    let connect = [text("MQTT"), vec![4, 0xc6, 0, 0], text("device"), texts].concat();
+    Mqtt::open(&broker, false).send(&packet(0x10, &connect));
+    eventually("the connection is closed", || {
+        let closed = broker.get("/connz?state=closed&mqtt_client=device");
+        (closed["num_connections"] == 1).then_some(())
+    });
+    watcher.is_quiet();
 }
 
 /// A server that sends `subjects` to `held.>`, and a session with an unacked and a newer message.

@@ -146,6 +146,22 @@ fn a_will_outlives_its_server() {
 }
 
 #[test]
+fn a_device_with_a_new_id_replaces_its_stored_will() {
+    let mut broker = Broker::start();
+    let hello = Hello::new("").will(will(0));
+    let _lost = hello.connect(&broker);
+    let other = Message::new("status", "other", 1).retained();
+    let _dead = Hello::new("").will(other).connect(&broker);
+    broker.restart();
+    let _device = hello.connect(&broker);
+    let mut watcher = watcher(&broker);
+    assert_eq!(watcher.message().payload, "other");
+    // The records of the device and the watcher, and the device's will.
+    broker.await_state("$MQTT_sess", "messages", 3);
+    watcher.is_quiet();
+}
+
+#[test]
 fn a_clients_own_will_is_no_repetition() {
     let broker = Broker::start();
     let (hello, mut watcher) = (Hello::new("a").keep(600), watcher(&broker));

@@ -1,7 +1,7 @@
 //! The JetStream API client through which MQTT persists all its state.
 
 use super::delivery::receiver::{Kept, Receiver};
-use super::names::{MESSAGES, is_name};
+use super::names::{MESSAGES, RETAINED, is_name};
 use super::retained::Storing;
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
@@ -78,10 +78,11 @@ impl ApiError {
     const DELETE_FAILED: u32 = 10057;
     pub(super) const STREAM_EXISTS: u32 = 10058;
     pub(super) const NO_STREAM: u32 = 10059;
-    pub(super) const WRONG_SEQUENCE: u32 = 10071;
+    const WRONG_SEQUENCE: u32 = 10071;
     const STORE_FAILED: u32 = 10077;
     const STREAM_OFFLINE: u32 = 10118;
     const CONSUMER_OFFLINE: u32 = 10119;
+    pub(super) const WRITE_IN_FLIGHT: u32 = 10164;
 
     pub(super) fn is(&self, wanted: u32) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == wanted)
@@ -96,6 +97,11 @@ impl ApiError {
     pub(super) fn is_temporary(&self) -> bool {
         let codes = [Self::UNAVAILABLE, Self::STREAM_OFFLINE, Self::CONSUMER_OFFLINE];
         codes.into_iter().any(|code| self.is(code)) || matches!(self, Self::Timeout { .. })
+    }
+
+    /// Whether another write to the subject came first.
+    pub(super) fn is_conflict(&self) -> bool {
+        self.is(Self::WRONG_SEQUENCE) || self.is(Self::WRITE_IN_FLIGHT)
     }
 
     /// Whether a message to be deleted is gone already.
@@ -488,7 +494,9 @@ impl Api {
         headers: &[u8],
         payload: &[u8],
     ) -> Result<Vec<u8>, ApiError> {
-        let permit = self.permits.acquire().await;
+        // The copies of a will must not wait, or its device could return and publish first.
+        let is_copy = subject.starts_with(MESSAGES.1) || subject.starts_with(RETAINED.1);
+        let permit = if is_copy { None } else { Some(self.permits.acquire().await) };
         let (reply, number) = self.reply(kind, about);
         let (sender, answer) = oneshot::channel();
         self.waiting.lock().insert(number, Waiting::Request(sender));

@@ -3,19 +3,24 @@
 //! A connection publishes its own will, with its own permissions, when it ends. The will of an MQTT
 //! 5 client is also stored, for whichever server finds it due after a delay or a crash. Its subject
 //! is then part of the stored subject, where permissions hold for anybody who writes there.
+//!
+//! The stream keeps one message for each subject. Equal retained wills without a delay share theirs,
+//! so a device that returns with a new client id replaces the will of its lost connection. That will
+//! would come late, and overwrite the device's "online".
 
-use super::api::{ApiError, Get, kind, unless};
+use super::api::{self, Api, ApiError, Get, kind, unless};
 use super::connection::Connection;
 use super::connection::ended::Ended;
 use super::connection::publish::{Cause, Message};
 use super::extras::{Extras, read_properties, write_properties};
-use super::names::{MESSAGES, RETAINED, SESSIONS, WillHeaders};
+use super::names::{self, MESSAGES, RETAINED, SESSIONS, WillHeaders};
 use super::retained::Retained;
 use super::session::Session;
 use super::session::table::Sessions;
-use super::wall_ms;
+use super::{all, wall_ms};
 use crate::auth::authenticator::Who;
 use crate::broker::{Post, Posts};
+use crate::model::short_hash_of_bytes;
 use crate::wire::mqtt::topic::{self, WILL};
 use crate::wire::mqtt::{Place, Properties, Will};
 use serde::{Deserialize, Serialize};
@@ -55,6 +60,7 @@ impl Connection {
         sessions: &Sessions,
         session: &Session,
         will: &Will,
+        expiry_s: u32,
     ) -> Result<Option<Box<StoredWill>>, ApiError> {
         let api = &sessions.api;
         let Some(subject) = topic::to_subject(&will.topic).ok().filter(|_| self.may_leave(will))
@@ -75,14 +81,30 @@ impl Connection {
         };
         let mut headers = WillHeaders { qos: will.qos, retain: will.retain, user: &user }.block();
         write_properties(&mut headers, &will.properties);
-        let to = format!("{}{subject}", prefix(sessions, session));
+        let slot = if will.retain && will.delay_s.min(expiry_s) == 0 {
+            names::mark_origin(&mut headers, &session.hash);
+            format!("retained-{}", short_hash_of_bytes(&will.payload))
+        } else {
+            session.hash.to_string()
+        };
+        let to = sessions.subject(&format!("{WILL}.{slot}.{subject}"));
         let seq = api.put((kind::STORE, ""), &to, &headers, &will.payload).await?;
         Ok(Some(Box::new(StoredWill { seq, delay: will.delay_s })))
     }
 }
 
-fn prefix(sessions: &Sessions, session: &Session) -> String {
-    sessions.subject(&format!("{WILL}.{}.", session.hash))
+async fn fetch(api: &Api, seq: u64) -> Result<Option<api::Message>, ApiError> {
+    unless(api.get(SESSIONS.0, Get { seq, ..Get::default() }).await, ApiError::NO_MESSAGE)
+}
+
+/// Without an answer, a live copy would be too late to trust.
+async fn is_still_stored(api: &Api, seq: u64) -> bool {
+    for _ in 0..3 {
+        if let Ok(found) = fetch(api, seq).await {
+            return found.is_some();
+        }
+    }
+    false
 }
 
 /// Removes the session's stored will, and publishes it first if it `is_due`.
@@ -93,15 +115,17 @@ pub(super) async fn end_stored(
 ) -> Result<(), ApiError> {
     let Some(seq) = session.lock().will.as_ref().map(|will| will.seq) else { return Ok(()) };
     let api = &sessions.api;
-    let stored =
-        unless(api.get(SESSIONS.0, Get { seq, ..Get::default() }).await, ApiError::NO_MESSAGE)?;
+    let stored = fetch(api, seq).await?;
     // A client may have written the record, and named any message.
     let own = stored.as_ref().and_then(|stored| {
-        Some((stored.subject.strip_prefix(&prefix(sessions, session))?, stored))
+        let prefix = sessions.subject(&format!("{WILL}."));
+        let (slot, subject) = stored.subject.strip_prefix(&prefix)?.split_once('.')?;
+        let is_own = *slot == *session.hash || names::is_from(&stored.hdrs, &session.hash);
+        is_own.then_some((subject, stored))
     });
     if let Some((subject, stored)) = own {
         if is_due {
-            publish_stored(sessions, subject, &stored.hdrs, &stored.data).await?;
+            publish_stored(sessions, subject, stored).await?;
         }
         api.delete_only(SESSIONS.0, seq);
     }
@@ -114,9 +138,9 @@ pub(super) async fn end_stored(
 async fn publish_stored(
     sessions: &Sessions,
     name: &str,
-    block: &[u8],
-    payload: &[u8],
+    stored: &api::Message,
 ) -> Result<(), ApiError> {
+    let (block, payload) = (&*stored.hdrs, &*stored.data);
     let (api, subject) = (&sessions.api, name.as_bytes());
     let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject));
     let Some((topic, WillHeaders { qos, retain, user })) = topic.zip(WillHeaders::read(block))
@@ -138,13 +162,22 @@ async fn publish_stored(
     let retained = retain.then(|| Retained::of(&message, &api.server, user).headers(&topic));
     let copies = [(RETAINED.1, retained), (MESSAGES.1, (qos > 0).then(|| headers.to_vec()))];
     let storing = retain.then(|| sessions.retained.backlog.begin());
-    for (prefix, headers) in copies {
-        let Some(headers) = headers else { continue };
-        match api.put((kind::STORE, ""), &format!("{prefix}{name}"), &headers, payload).await {
+    // Both at once, since a returning device needs only two writes before it can publish.
+    let put = |prefix: &'static str, headers: Vec<u8>| async move {
+        (prefix, api.put((kind::STORE, ""), &format!("{prefix}{name}"), &headers, payload).await)
+    };
+    let puts: Vec<_> =
+        copies.into_iter().filter_map(|(prefix, headers)| Some(put(prefix, headers?))).collect();
+    for (prefix, outcome) in all(puts).await {
+        match outcome {
             Err(problem) if problem.is_temporary() => return Err(problem),
             Ok(seq) if prefix == RETAINED.1 => storing.iter().for_each(|it| it.stored_at(seq)),
             _ => {}
         }
+    }
+    // The device may have returned during those writes.
+    if retain && !is_still_stored(api, stored.seq).await {
+        return Ok(());
     }
     let max_payload = usize::try_from(settings.options.max_payload).ok();
     let (live, mut posts) = (message.live_headers(&headers, max_payload), Posts::default());

@@ -23,7 +23,7 @@ pub const RESERVED: &str = "$MQTT.";
 
 /// The prefix of shared subscriptions.
 pub const SHARE: &str = "$share/";
-/// The token in the subjects of stored wills that precedes the session's hash.
+/// The token in the subjects of stored wills that precedes the hash of the session or the payload.
 pub const WILL: &str = "$will";
 
 /// The subject of a topic. It is safe in a protocol line: no blank, no control character, no empty

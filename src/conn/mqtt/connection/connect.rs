@@ -3,14 +3,15 @@
 use super::Connection;
 use super::ended::Ended;
 use crate::auth::claims::{User, decode};
+use crate::base::Mono;
 use crate::base::limits::{MQTT_ALIASES_MAX, MQTT_RECEIVE_MAX};
 use crate::broker::CloseReason;
 use crate::config::mqtt::MqttOptions;
-use crate::conn::mqtt::api::ApiError;
+use crate::conn::input::poll_once;
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::delivery::requests::Requests;
 use crate::conn::mqtt::names::SESSIONS;
-use crate::conn::mqtt::session::table::Sessions;
+use crate::conn::mqtt::session::table::{Reserved, Sessions};
 use crate::conn::mqtt::session::{Live, NEVER, Session, Unusable};
 use crate::conn::mqtt::{max_ack_pending, wall_ms, will};
 use crate::wire::connect::Connect as Options;
@@ -23,8 +24,12 @@ use std::time::Duration;
 /// How long a new connection waits for the one that it replaces to publish its will.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 
-/// How often a new connection tries to write the record of its session.
-const ATTEMPTS: usize = 3;
+/// After this long, a client may have given up its CONNECT.
+const SLOW_CONNECT: Duration = Duration::from_millis(500);
+
+/// How often a new connection reads a record that another server is working on, and the pause before
+/// each repetition.
+const ATTEMPTS: (usize, Duration) = (40, Duration::from_millis(25));
 
 /// What the server grants, if that is not what the client asked for.
 #[derive(Default)]
@@ -101,12 +106,13 @@ impl Connection {
     ) -> Result<(), Ended> {
         let client = self.inner.who.client.clone();
         let ctx = client.ctx();
+        let began = ctx.hub.env.clock().now();
         let sessions = ctx.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
         if self.version == Version::V5 {
             sessions.listen_for_replies();
         }
-        let _reserved = sessions.reserve(&connect.client_id).await?;
-        let (session, present) = self.claim(&sessions, &connect).await?;
+        let reserved = sessions.reserve(&connect.client_id).await?;
+        let (session, present) = self.claim(&sessions, &reserved, &connect, began).await?;
         self.stored_will = session.lock().will.as_ref().map(|will| will.seq);
         let link = Link { sessions, session };
         self.client.set_max_inflight(max_ack_pending(options));
@@ -144,28 +150,63 @@ impl Connection {
 
     /// Gives the client its session. Also returns CONNACK's "session present" flag.
     async fn claim(
-        &self,
+        &mut self,
         sessions: &Sessions,
+        reserved: &Reserved,
         connect: &Connect,
+        began: Mono,
     ) -> Result<(Arc<Session>, bool), Ended> {
-        let mut attempts = 1..ATTEMPTS;
+        let (mut attempts, mut waits) = (1..ATTEMPTS.0, 1..ATTEMPTS.0);
+        let clock = sessions.api.hub.env.clock();
         loop {
             let session = self.find(sessions, &connect.client_id).await?;
+            // The will must come once, and before all that this connection publishes.
+            if sessions.is_will_due_elsewhere(&session) && waits.next().is_some() {
+                clock.sleep(ATTEMPTS.1).await;
+                continue;
+            }
+            if clock.now().since(began) > SLOW_CONNECT && self.has_given_up().await {
+                return Err(CloseReason::ClientClosed.into());
+            }
             self.replace_holder(sessions, &session).await;
+            reserved.begin_claim();
             let present = self
                 .take(sessions, &session, connect)
                 .await
                 .inspect_err(|_| sessions.abandon(&session))?;
             // Save even if nothing changed, so that other servers see the takeover.
-            let Err(unsaved) = session.save(sessions).await else { return Ok((session, present)) };
+            let Err(unsaved) = session.save(sessions).await else {
+                reserved.end_claim(&session);
+                return Ok((session, present));
+            };
             let will = session.lock().will.take();
             will.iter().for_each(|will| sessions.api.delete_only(SESSIONS.0, will.seq));
-            // The server that the client comes from may just have noted that it has left.
-            if !unsaved.cause.is(ApiError::WRONG_SEQUENCE) || attempts.next().is_none() {
+            // The server that the client comes from may just have noted that it has left, or
+            // another one may be adopting the session.
+            if !unsaved.cause.is_conflict() || attempts.next().is_none() {
                 sessions.abandon(&session);
                 return Err(unable(unsaved));
             }
             sessions.remove(&session);
+            clock.sleep(ATTEMPTS.1).await;
+        }
+    }
+
+    /// Whether the client has closed the connection after nothing but its CONNECT. It may be on another
+    /// server by now, and must neither lose its session there nor have this will published.
+    async fn has_given_up(&mut self) -> bool {
+        if !self.input.is_empty() {
+            return false;
+        }
+        let mut buffer = vec![0; 16 << 10];
+        match poll_once(|cx| self.client.endpoint.out.poll_read(cx, &mut buffer)).await {
+            None => false,
+            Some(Ok(0) | Err(_)) => true,
+            Some(Ok(len)) => {
+                buffer.truncate(len);
+                (self.input, self.at, self.resume) = (buffer, 0, true);
+                false
+            }
         }
     }
 
@@ -227,7 +268,10 @@ impl Connection {
             session.clear(sessions, true).await.map_err(unable)?;
         }
         let will = match connect.will.as_ref().filter(|_| self.version == Version::V5) {
-            Some(will) => self.store_will(sessions, session, will).await.map_err(unable)?,
+            Some(will) => self
+                .store_will(sessions, session, will, connect.session_expiry_s)
+                .await
+                .map_err(unable)?,
             None => None,
         };
         {

@@ -92,6 +92,16 @@ impl Sessions {
         self.deadlines.set(&session.hash, self.api.hub.env.clock().now().after(wait));
     }
 
+    /// Whether the server that keeps a session's deadlines should be publishing its will.
+    pub(crate) fn is_will_due_elsewhere(&self, session: &Session) -> bool {
+        let state = session.lock();
+        state.is_foreign
+            && state.will_due_ms().is_some_and(|at| {
+                // That server's clock may be ahead.
+                state.will_delay_s() == Some(0) || at <= wall_ms(&self.api.hub)
+            })
+    }
+
     /// Does what is due for a session, and notes when more will be.
     pub(crate) async fn tend(self: &Arc<Self>, session: &Arc<Session>) {
         if session.holder().is_some() {
@@ -106,7 +116,7 @@ impl Sessions {
         let wait = match self.advance(session).await {
             Ok(wait) => wait,
             Err(_) if !self.has(session) => return,
-            Err(problem) if problem.is(ApiError::WRONG_SEQUENCE) => return self.abandon(session),
+            Err(problem) if problem.is_conflict() => return self.abandon(session),
             Err(problem) => {
                 let (id, account) = (&session.id, &self.api.account.name);
                 self.api.warn(format_args!(

@@ -75,6 +75,8 @@ pub(super) struct State {
     pub(super) record: u64,
     /// The record lacks that the client has left.
     pub(super) is_unsaved: bool,
+    /// It was read from the record of another server, and not written since.
+    is_foreign: bool,
     pub(super) subs: Subs,
     /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
     pub(super) consumers: SmallMap<String, Box<Durable>>,
@@ -194,8 +196,9 @@ impl Session {
         };
         let subject = sessions.subject(&self.hash);
         let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
-        self.lock().record =
-            stored.map_err(|cause| Unsaved { id: self.id.to_string(), seq, cause })?;
+        let seq = stored.map_err(|cause| Unsaved { id: self.id.to_string(), seq, cause })?;
+        let mut state = self.lock();
+        (state.record, state.is_foreign) = (seq, false);
         Ok(())
     }
 

@@ -187,6 +187,7 @@ impl Sessions {
         loop {
             match session.save(self).await {
                 Err(unsaved) if unsaved.cause.is_temporary() => {}
+                Err(unsaved) if unsaved.cause.is(ApiError::WRITE_IN_FLIGHT) => {}
                 saved => return saved.is_ok(),
             }
             self.api.hub.env.clock().sleep(WRITE_PAUSE).await;

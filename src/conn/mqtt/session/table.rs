@@ -39,8 +39,8 @@ use std::time::Duration;
 
 /// How long a client id is refused after a takeover, to slow down flapping.
 const JAIL: Duration = Duration::from_secs(1);
-/// Number of attempts to reserve a busy session, and the pause between them.
-const ATTEMPTS: (usize, Duration) = (100, Duration::from_millis(10));
+/// Number of attempts to reserve a busy session, and the pause between them. They outlast a lost request.
+const ATTEMPTS: (usize, Duration) = (600, Duration::from_millis(10));
 const DEFAULT_API_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The MQTT state of one account.
@@ -74,6 +74,9 @@ struct Table {
     cached: Cached,
     /// Client ids whose session is being changed.
     busy: HashSet<String>,
+    /// Those that a new connection is claiming, with the last record that other servers have announced
+    /// meanwhile.
+    claims: HashMap<String, u64>,
     /// The time of each client id's latest takeover.
     replaced: HashMap<String, Mono>,
 }
@@ -295,6 +298,7 @@ impl Sessions {
         }
         let is_own = record.origin == self.api.server;
         let session = Session::restore(stored.seq, record);
+        session.lock().is_foreign = !is_own;
         if is_own {
             // Its connection ended with this server's last run.
             session.lock().left_ms.get_or_insert_with(|| wall_ms(&self.api.hub));
@@ -407,14 +411,23 @@ impl Sessions {
             self.watch.add(&String::from_utf8_lossy(server));
         }
         let Some(session) = self.by_hash(&String::from_utf8_lossy(hash)) else { return };
+        if let Some(announced) = self.table.lock().claims.get_mut(&*session.id) {
+            *announced = stored.seq.max(*announced);
+            return;
+        }
+        self.yield_to(&session, stored.seq);
+    }
+
+    /// Lets go of a session, unless its record is newer than that of another server at `seq`.
+    fn yield_to(&self, session: &Session, seq: u64) {
         let holder = {
             let mut state = session.lock();
-            if stored.seq < state.record {
+            if seq < state.record {
                 return;
             }
             std::mem::take(&mut state.holder).upgrade()
         };
-        self.remove(&session);
+        self.remove(session);
         if let Some(client) = holder {
             self.replaced(&session.id);
             self.api.warn(format_args!(
@@ -500,8 +513,24 @@ pub(crate) struct Reserved {
     id: String,
 }
 
+impl Reserved {
+    /// Holds back the announcements of other servers. Only the sequence that the new connection's
+    /// record gets will tell whether they came before it or after it.
+    pub(crate) fn begin_claim(&self) {
+        self.sessions.table.lock().claims.entry(self.id.clone()).or_default();
+    }
+
+    /// Judges those announcements, now that the record is written.
+    pub(crate) fn end_claim(&self, session: &Session) {
+        let announced = self.sessions.table.lock().claims.remove(&self.id);
+        self.sessions.yield_to(session, announced.unwrap_or(0));
+    }
+}
+
 impl Drop for Reserved {
     fn drop(&mut self) {
-        self.sessions.table.lock().busy.remove(&self.id);
+        let mut table = self.sessions.table.lock();
+        table.busy.remove(&self.id);
+        table.claims.remove(&self.id);
     }
 }
