@@ -576,3 +576,50 @@ fn a_message_expires_although_a_transform_would_move_its_marker() {
         assert!((0..3).all(|at| cluster.stream(at).state().messages == 0));
     });
 }
+
+#[test]
+fn a_stream_scales_up_although_its_only_copy_has_a_damaged_message() {
+    with_cluster(async |cluster| {
+        let mut info = cluster.create(1).await;
+        for _ in 0..3 {
+            cluster.publish().await;
+        }
+        // After a clean stop, the store opens without reading its messages.
+        let (process, server) = cluster.servers[leader(&info)].clone();
+        within(&process, async move { server.shutdown().await }).await;
+        let disk = process.host().disk();
+        // In the payload of the second record; each has 33 bytes.
+        disk.flip_bit(Path::new("/data/jetstream/$G/streams/S/msgs/1.blk"), 8 * 56).unwrap();
+        cluster.restart(leader(&info)).await;
+        info["config"]["num_replicas"] = json!(3);
+        cluster.ask("$JS.API.STREAM.UPDATE.S", info["config"].take()).await;
+        cluster.world.sleep(SETTLE).await;
+        assert_eq!(cluster.publish().await, Some(4));
+        assert_eq!(cluster.stream((leader(&info) + 1) % 3).state().messages, 3);
+        assert!(cluster.unhealthy().await.is_empty());
+    });
+}
+
+#[test]
+fn a_server_with_an_empty_disk_abstains_only_after_its_start() {
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        cluster.publish().await;
+        cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+        // With two logs in doubt, each election needs all votes.
+        for at in 0..3 {
+            let host = cluster.servers[at].0.host().clone();
+            if at > 0 {
+                host.replace_disk(Default::default());
+            }
+            cluster.servers[at] = start(host.start()).await;
+        }
+        let end = cluster.world.now() + 2 * SETTLE;
+        while !cluster.servers[0].1.jetstream().unwrap().cluster().unwrap().node.is_meta_leader() {
+            assert!(cluster.world.now() < end);
+            cluster.world.sleep(100 * MILLI).await;
+        }
+        cluster.world.sleep(SETTLE / 2).await;
+        assert_eq!(cluster.publish().await, Some(2));
+    });
+}

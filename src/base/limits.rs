@@ -297,6 +297,10 @@ pub const MAX_CONFIG_NAMES: usize = 256;
 pub const MAX_SOURCING_CONSUMERS: usize = 1024;
 /// Most pull requests that wait at one consumer, whatever its `max_waiting`.
 pub const MAX_WAITING_PULLS: usize = 64 * 1024;
+/// The reason of a `+TERM` is cut to this many bytes.
+pub const TERM_REASON_MAX: usize = 64 << 10;
+/// Bytes of a stream's purges, or of a consumer's answers to acks, that may wait for a commit.
+pub const UNCOMMITTED_MAX: usize = 64 << 20;
 /// Filters of a consumer's limits per key. Each message is compared with them in turn.
 pub const MAX_KEY_FILTERS: usize = 64;
 /// Shortest interval between the heartbeats of a pull request.
@@ -495,3 +499,7 @@ pub const MATCH_CACHE_SLOTS: usize = 8192;
 pub const BORROW_THRESHOLD: usize = 4096;
 /// How often a publisher's thread writes for one subscriber while others keep appending output.
 pub const WRITE_ROUNDS: usize = 8;
+/// The unwritten output of all closed connections, which count against no other limit.
+pub const CLOSING_OUTPUT_MAX: usize = 512 << 20;
+/// A connection that counts against no account may always have this much unwritten output.
+pub const SMALL_OUTPUT: usize = 64 << 10;

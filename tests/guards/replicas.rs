@@ -1,7 +1,7 @@
 //! Replicas can read whatever a client has put into a stream or a consumer.
 
 use crate::json::{KEY, nested_documents};
-use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -134,4 +134,49 @@ fn an_update_during_a_step_down_reaches_every_replica() {
             });
         }
     }
+}
+
+/// Delivers `count` messages of one subject behind one of another, and has `answer` handle their
+/// ack subjects. Returns the most messages that a server then has pending.
+fn pending_on_replicas(policy: &str, count: u64, answer: impl Fn(&mut Client, &str)) -> u64 {
+    let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = servers[0].client("a");
+    let stream =
+        json!({"name": "S", "subjects": ["s.*"], "num_replicas": 3, "max_msgs_per_subject": 1});
+    client.api_ok("STREAM.CREATE.S", &stream);
+    let (inbox, sid) = client.inbox();
+    let config = json!({
+        "durable_name": "C", "ack_policy": policy, "deliver_subject": inbox,
+        "ack_wait": 600_000_000_000_u64,
+    });
+    client.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
+    for n in 0..=count {
+        client.publish(if n == 0 { "s.first" } else { "s.other" }, "", "", "");
+        let message = client.next(sid);
+        answer(&mut client, &message.reply);
+    }
+    let pending = |server: &Server| {
+        eventually("the replica has all deliveries", || {
+            let jsz = server.get("/jsz?acc=A&consumers=1");
+            let info = &jsz["account_details"][0]["stream_detail"][0]["consumer_detail"][0];
+            info["num_ack_pending"]
+                .as_u64()
+                .filter(|_| info["delivered"]["stream_seq"] == count + 1)
+        })
+    };
+    servers.iter().map(pending).max().unwrap()
+}
+
+#[test]
+fn an_ack_with_a_wrong_consumer_sequence_counts_on_all_replicas() {
+    let ack = |client: &mut Client, reply: &str| {
+        let seq = reply.split('.').nth(5).unwrap();
+        client.request(&format!("$JS.ACK.S.C.1.{seq}.0.0.0"), "", "");
+    };
+    assert!(pending_on_replicas("explicit", 10, ack) <= 1);
+}
+
+#[test]
+fn replicas_forget_pending_messages_that_were_replaced() {
+    assert!(pending_on_replicas("all", 2600, |_, _| {}) < 2200);
 }

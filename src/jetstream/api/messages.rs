@@ -54,7 +54,13 @@ pub(super) fn purge(call: &Call<'_>) -> Answer {
             reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
             request: Some(replica::PurgeRequest { seq, filter, keep }),
         };
-        stream.propose(&purge.encode());
+        let entry = purge.encode();
+        let status = stream.group().map(|group| group.status());
+        let waiting = status.map_or(0, |status| status.last.1.saturating_sub(status.applied));
+        if (waiting as usize).saturating_mul(entry.len()) > crate::base::limits::UNCOMMITTED_MAX {
+            return Err(errors::STREAM_TOO_MANY_REQUESTS);
+        }
+        stream.propose(&entry);
         return call.answer_later();
     }
     let purge = async move {

@@ -3,7 +3,7 @@
 use super::core::{Request as Pull, Token, is_reserved, nak_delay};
 use super::outlet::{Out, answer};
 use super::{Consumer, State, StreamExt};
-use crate::base::limits::MAX_WAITING_PULLS;
+use crate::base::limits::{MAX_WAITING_PULLS, TERM_REASON_MAX};
 use crate::broker::account::Account;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Posts, Subscription};
@@ -203,7 +203,8 @@ impl Consumer {
         posts: &mut Posts,
     ) {
         let mut state = self.state.lock();
-        if state.closed || state.is_follower {
+        let is_full = state.proposals.as_ref().is_some_and(|proposals| proposals.is_full());
+        if state.closed || state.is_follower || is_full {
             return;
         }
         let mark = posts.mark();
@@ -265,7 +266,8 @@ impl Consumer {
             state.core.progress(token, now);
             (token.seq > 0, false)
         } else if let Some(reason) = payload.strip_prefix(b"+TERM") {
-            let reason = String::from_utf8_lossy(reason.trim_ascii());
+            let reason = reason.trim_ascii();
+            let reason = String::from_utf8_lossy(&reason[..reason.len().min(TERM_REASON_MAX)]);
             match state.core.term_with_letter(token, &reason, arrival.reply, now, &mut out) {
                 true => (false, true),
                 false => (state.core.term(token, &reason, now, &mut out), false),

@@ -88,11 +88,22 @@ impl Group {
         meta.map(|meta| self.ceded_meta_index.fetch_min(meta.last.1, Ordering::Relaxed)).is_some()
     }
 
-    /// Whether this former leader responds to the assignment that is being applied, since its successor
-    /// may have applied that before it led.
-    pub fn responds_for_successor(&self) -> bool {
-        let last = self.ceded_meta_index.load(Ordering::Relaxed);
-        self.meta_after_hand_over().is_some_and(|meta| meta.applied < last)
+    /// Has a former leader respond to the assignment that is being applied, since its successor may have
+    /// applied that before it led. For an entry that arrived after the election, the successor gets time
+    /// to apply it and to respond first. The client's server drops a second response.
+    pub fn respond_for_successor(&self, respond: impl FnOnce() + Send + 'static) {
+        let Some((meta, ceded)) = self.meta_after_hand_over().zip(self.ceded_term()) else {
+            return;
+        };
+        let ctx = self.ctx.clone();
+        if meta.applied < self.ceded_meta_index.load(Ordering::Relaxed) {
+            respond();
+        } else if ctx.hub.env.clock().now().since(ceded.since) < ELECTION_MAX {
+            self.ctx.tasks.spawn_blocking_task(async move {
+                ctx.hub.env.clock().sleep(DRAIN_MAX).await;
+                respond();
+            });
+        }
     }
 
     fn meta_after_hand_over(&self) -> Option<Status> {

@@ -125,7 +125,7 @@ pub struct Group {
     progressed: Option<AtomicU64>,
     /// The last term that this member has handed over.
     ceded: Mutex<Option<Arc<CededTerm>>>,
-    /// The end of the meta log when it first heard the successor; see [`Group::responds_for_successor`].
+    /// The end of the meta log when it first heard the successor; see [`Group::respond_for_successor`].
     ceded_meta_index: AtomicU64,
     /// An invariant has failed.
     aborted: AtomicBool,
@@ -215,6 +215,7 @@ impl Group {
         let is_new = start.new && !start.joins;
         let mut core = Core::new(now, start);
         core.set_assigned(setup.assigned);
+        core.note_absent_since(node.groups.absent_since(&setup.name, now));
         if core.is_doubtful() {
             opened.log.doubt(core.forgot_term());
         }

@@ -1,6 +1,7 @@
-//! The groups that run on this server, for monitoring.
+//! The groups that run on this server.
 
 use super::Group;
+use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -10,6 +11,8 @@ use std::sync::{Arc, Weak};
 #[derive(Debug)]
 pub struct Groups {
     by_name: Mutex<BTreeMap<String, Weak<Group>>>,
+    /// When a group last ended, or the first one began.
+    last_end: Mutex<Option<Mono>>,
     /// Catch-up bytes in flight, over all groups.
     pub catch_up_bytes: AtomicUsize,
     /// The catch-ups that this server serves.
@@ -20,6 +23,7 @@ impl Default for Groups {
     fn default() -> Self {
         Self {
             by_name: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            last_end: Mutex::new(Rank::Leaf, None),
             catch_up_bytes: AtomicUsize::new(0),
             catch_ups: AtomicUsize::new(0),
         }
@@ -31,7 +35,15 @@ impl Groups {
         self.by_name.lock().insert(group.name.clone(), Arc::downgrade(group));
     }
 
+    /// Since when this server has cast no vote in a group that is about to start.
+    pub(super) fn absent_since(&self, name: &str, now: Mono) -> Mono {
+        let is_running = self.by_name.lock().contains_key(name);
+        if is_running { now } else { *self.last_end.lock().get_or_insert(now) }
+    }
+
     pub(super) fn remove(&self, group: &Group) {
+        let now = group.ctx.hub.env.clock().now();
+        *self.last_end.lock() = Some(now);
         let mut groups = self.by_name.lock();
         if groups.get(&group.name).is_some_and(|other| std::ptr::eq(other.as_ptr(), group)) {
             groups.remove(&group.name);

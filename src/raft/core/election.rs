@@ -3,7 +3,9 @@
 //! A member campaigns if it has not heard from a leader for some time. It votes for one candidate
 //! a term, whose log must not be behind its own, and only answers once its vote is durable.
 
-use super::{Action, CAMPAIGN_TIMEOUT, Core, ELECTION_TIMEOUT, LOST_QUORUM, Position, Role};
+use super::{
+    Action, CAMPAIGN_TIMEOUT, Core, ELECTION_TIMEOUT, LOST_QUORUM, Position, Role, SILENCE,
+};
 use crate::base::Mono;
 use crate::raft::wire::{NUMBER_MAX, PeerId, VoteRequest, VoteResponse};
 use bytes::Bytes;
@@ -163,6 +165,11 @@ impl Core {
             self.count_vote(now, response.peer, response.empty);
         }
         self.note_term(&response);
+    }
+
+    /// Notes that any vote which this member has forgotten was cast before `at`.
+    pub fn note_absent_since(&mut self, at: Mono) {
+        self.silent_until = self.silent_until.map(|until| until.min(at.after(SILENCE)));
     }
 
     fn is_silent(&self, now: Mono) -> bool {

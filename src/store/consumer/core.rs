@@ -200,6 +200,22 @@ impl ConsumerCore {
         state.ack_floor.consumer_seq = consumer_seq.min(state.delivered.consumer_seq);
     }
 
+    /// The number and the sequences of the entries that [`Self::forget`] can remove.
+    pub(crate) fn forgettable(&self) -> (usize, impl Iterator<Item = u64>) {
+        let ConsumerState { pending, redelivered, .. } = &self.state;
+        let count = if self.config.ack_policy == AckPolicy::Explicit { 0 } else { pending.len() };
+        (count + redelivered.len(), pending.keys().take(count).chain(redelivered.keys()).copied())
+    }
+
+    /// Forgets a message that the stream has removed. With explicit acks it stays pending until its
+    /// ack, which moves the floor.
+    pub(crate) fn forget(&mut self, seq: u64) {
+        self.state.redelivered.remove(&seq);
+        if self.config.ack_policy != AckPolicy::Explicit {
+            self.state.pending.remove(&seq);
+        }
+    }
+
     /// Forgets redelivery counts of messages below `seq`.
     pub fn remove_redelivered_below(&mut self, seq: u64) {
         remove_range(&mut self.state.redelivered, ..seq);

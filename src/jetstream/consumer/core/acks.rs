@@ -72,7 +72,9 @@ impl Core {
                     letters.close(seq);
                 }
                 let was_redelivered = self.redelivered.remove(&seq).is_some();
-                self.record_update(Update::Acked { consumer_seq, seq });
+                // Replicas would ignore a number at or below their floor, and keep the message pending.
+                let first = self.pending.get(seq).map_or(0, |entry| entry.consumer_seq);
+                self.record_update(Update::Acked { consumer_seq: consumer_seq.max(first), seq });
                 if let Some(entry) = self.take_pending(seq) {
                     if sampled {
                         let delay = now.saturating_sub(entry.time);

@@ -155,16 +155,17 @@ pub struct Source<'a> {
     pub message: &'a mut StoredMessage,
 }
 
+/// Whether the stream has this sequence, readable or not. A sequence beyond the end counts,
+/// because this replica may lag.
+pub(super) fn is_in_store(store: &mut dyn StreamStore, seq: u64) -> bool {
+    crate::base::long_step::count(1);
+    seq > store.last_seq()
+        || !matches!(store.subject_for_seq(seq), Err(StoreError::NotFound | StoreError::Eof))
+}
+
 impl Source<'_> {
-    /// Whether the stream has this sequence, readable or not. A sequence beyond the end counts,
-    /// because this replica may lag.
     fn holds(&mut self, seq: u64) -> bool {
-        crate::base::long_step::count(1);
-        seq > self.store.last_seq()
-            || !matches!(
-                self.store.subject_for_seq(seq),
-                Err(StoreError::NotFound | StoreError::Eof)
-            )
+        is_in_store(self.store, seq)
     }
 }
 

@@ -19,6 +19,7 @@ mod drain;
 mod entries;
 mod owner;
 mod proposals;
+mod prune;
 mod recovered;
 mod roles;
 
@@ -400,10 +401,12 @@ impl Replica {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
             self.deferred_responses.lock().push(assignment.clone());
-        } else if !assignment.config.sourcing
-            && self.group().is_some_and(|group| group.responds_for_successor())
+        } else if !self.leads()
+            && !assignment.config.sourcing
+            && let Some((group, consumer)) = self.group().zip(self.consumer.upgrade())
         {
-            return false;
+            let assignment = assignment.clone();
+            group.respond_for_successor(move || consumer.respond_to(&assignment));
         }
         !self.leads()
     }

@@ -37,6 +37,8 @@ pub(super) struct CommittedState {
     pub requests: BTreeSet<Box<[u8]>>,
     /// When this server applied the last delivery and the last acknowledgement.
     pub last_times: (Option<i64>, Option<i64>),
+    /// How many entries the last [pruning](Replica::prune) has left.
+    pub kept: usize,
 }
 
 impl CommittedState {
@@ -51,6 +53,7 @@ impl CommittedState {
             recovered: Recovered::default(),
             requests: BTreeSet::new(),
             last_times: (None, None),
+            kept: 0,
         }
     }
 
@@ -322,10 +325,10 @@ impl Owner for Replica {
     fn snapshot(&self) -> Option<Vec<u8>> {
         let consumer = self.consumer.upgrade()?;
         let now_ns = consumer.ctx.now_ns();
-        let first_seq = consumer.stream.upgrade().map_or(0, |stream| stream.state().first_seq);
-        let mut committed = self.committed.lock();
-        // No entry tells that a limit has removed a message whose deliveries were used up.
-        committed.core.remove_redelivered_below(first_seq);
+        if let Some(stream) = consumer.stream.upgrade() {
+            self.prune(&stream);
+        }
+        let committed = self.committed.lock();
         committed.has_begun.then(|| codec::encode(committed.core.state(), now_ns))
     }
 

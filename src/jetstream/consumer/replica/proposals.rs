@@ -28,8 +28,10 @@ const COMPARED_PER_TURN: usize = 64 << 10;
 pub struct Proposals {
     group: Arc<Group>,
     term: u64,
-    /// Outgoing messages, each held until its index is committed.
-    parked: VecDeque<(u64, Posts)>,
+    /// Outgoing messages, each held until its index is committed, and its part of `answer_bytes`.
+    parked: VecDeque<(u64, Posts, usize)>,
+    /// The size of those that acks have caused.
+    answer_bytes: usize,
     /// The index of the last proposed change of the delivery state.
     last_update: u64,
     /// Clients' resets, each reported when its index is committed.
@@ -43,7 +45,16 @@ pub struct Proposals {
 impl Proposals {
     pub(super) fn new(group: Arc<Group>, term: u64, requests: BTreeSet<Box<[u8]>>) -> Box<Self> {
         let (parked, resets) = Default::default();
-        Box::new(Self { group, term, parked, last_update: 0, resets, requests, skips: 0 })
+        Box::new(Self {
+            group,
+            term,
+            parked,
+            answer_bytes: 0,
+            last_update: 0,
+            resets,
+            requests,
+            skips: 0,
+        })
     }
 
     /// Completes when the reset that was just proposed is committed; fails if the leadership ends first.
@@ -51,6 +62,11 @@ impl Proposals {
         let (sender, receiver) = oneshot::channel();
         self.resets.push_back((self.last_update, sender));
         receiver
+    }
+
+    /// Whether so many answers and advisories wait for a commit that further acks are dropped.
+    pub(in crate::jetstream::consumer) fn is_full(&self) -> bool {
+        self.answer_bytes > crate::base::limits::UNCOMMITTED_MAX
     }
 
     /// Whether a client's reset is not committed yet.
@@ -68,7 +84,8 @@ impl Proposals {
 
     /// Sends the messages that waited for the entries up to `index`.
     pub(super) fn release(&mut self, index: u64, posts: &mut Posts) {
-        while let Some((_, parked)) = self.parked.pop_front_if(|(at, _)| *at <= index) {
+        while let Some((_, parked, bytes)) = self.parked.pop_front_if(|(at, ..)| *at <= index) {
+            self.answer_bytes -= bytes;
             posts.append(parked);
         }
         while let Some((_, reset)) = self.resets.pop_front_if(|(at, _)| *at <= index) {
@@ -156,9 +173,11 @@ impl Consumer {
         proposals.last_update = index.unwrap_or(proposals.last_update);
         // A repeated acknowledgement has no entry, and must not be confirmed before the first one.
         let before = proposals.parked.back().filter(|_| !output.is_empty());
-        match index.or(before.map(|(index, _)| *index)) {
+        match index.or(before.map(|(index, ..)| *index)) {
             Some(index) if confirms || state.core.waits_for_commit() => {
-                proposals.parked.push_back((index, output))
+                let bytes = if confirms { output.bytes() } else { 0 };
+                proposals.answer_bytes += bytes;
+                proposals.parked.push_back((index, output, bytes))
             }
             _ => posts.append(output),
         }

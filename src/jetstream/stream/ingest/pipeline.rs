@@ -600,7 +600,9 @@ impl Turn<'_> {
         leading.largest =
             if leading.in_flight.is_empty() { bytes } else { leading.largest.max(bytes) };
         leading.bytes += bytes;
-        let (last_seq, reply_bytes) = (leading.last_seq, reply.len());
+        // The log has the subject from before the transform.
+        let longer = message.subject.len().saturating_sub(checked.subject.len());
+        let (last_seq, reply_bytes) = (leading.last_seq, reply.len() + longer);
         leading.reply_bytes += reply_bytes;
         leading.in_flight.push_back(InFlight { last_seq, bytes, reply_bytes, subject, id });
         if leading.in_flight.len() > HIGH_LAG {

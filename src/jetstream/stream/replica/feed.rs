@@ -173,6 +173,7 @@ impl Replica {
                     stream.repair_after(&e);
                     format!("Error loading message for catchup: {e}")
                 })?;
+                self.only_copy.lock().note_sent(seq);
                 window.sent(seq, part.len(), now);
                 node.send(to, format!("{inbox}.{seq}").as_bytes(), &part);
                 next = seq + 1;
@@ -217,7 +218,10 @@ impl Stream {
         let seq = match loaded {
             Ok(()) => found.seq.min(last + 1),
             Err(StoreError::Eof | StoreError::NotFound) => last + 1,
-            Err(e) => return Err(e),
+            Err(e) => {
+                let lost = self.replica().and_then(|replica| replica.lost_for_good(&e));
+                lost.ok_or(e)?.clamp(next, last) + 1
+            }
         };
         if seq > next {
             return Ok((seq - 1, Gap { first: next, num: seq - next }.encode()));

@@ -24,6 +24,7 @@ mod drain;
 pub mod entries;
 mod feed;
 mod leftovers;
+mod only_copy;
 mod owner;
 mod questions;
 mod reopened;
@@ -79,6 +80,7 @@ pub struct Replica {
     direct_check_scheduled: AtomicBool,
     /// The catch-ups that it serves, by peer.
     feeds: Mutex<HashMap<String, feed::Feed>>,
+    only_copy: Mutex<only_copy::OnlyCopy>,
     /// Requests to respond to if this server becomes the leader, each with whether it has created
     /// the stream.
     deferred_responses: Mutex<Vec<(Arc<StreamAssignment>, bool)>>,
@@ -163,6 +165,7 @@ impl Stream {
             leftover_scan_scheduled: AtomicBool::new(false),
             unneeded_seq: AtomicU64::new(0),
             direct_check_scheduled: AtomicBool::new(false),
+            only_copy: Mutex::new(Rank::Leaf, only_copy::OnlyCopy::default()),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),
             endpoint: OnceLock::new(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
@@ -246,6 +249,8 @@ impl Replica {
             self.lead(stream, 0);
             return Ok(());
         }
+        let unshared = if group.peers.len() == 1 { stream.state().last_seq } else { 0 };
+        *self.only_copy.lock() = only_copy::OnlyCopy::up_to(unshared);
         stream.begin_replication();
         stream.track_sources();
         let labels =
@@ -330,11 +335,13 @@ impl Replica {
             }
             self.deferred_responses.lock().push((assignment.clone(), false));
         } else if !self.leads()
-            && self.group().is_some_and(|group| group.responds_for_successor())
+            && let Some(group) = self.group()
             && let Some(stream) = self.stream.upgrade()
             && let Some(account) = stream.account.upgrade()
         {
-            stream.respond_to(&account, assignment, false);
+            let assignment = assignment.clone();
+            group
+                .respond_for_successor(move || _ = stream.respond_to(&account, &assignment, false));
         }
         !self.leads()
     }

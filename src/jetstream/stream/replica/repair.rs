@@ -91,7 +91,9 @@ impl Stream {
     /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether
     /// the message will be readable again. May be called under the stream's lock.
     pub fn repair_after(self: &Arc<Self>, error: &StoreError) -> bool {
-        let replica = self.replica().filter(|replica| is_damage(error) && replica.has_peers());
+        let replica = self.replica().filter(|replica| {
+            is_damage(error) && replica.has_peers() && replica.lost_for_good(error).is_none()
+        });
         let (Some(replica), Some(group), Some(dir)) = (replica, self.group(), self.dir()) else {
             return false;
         };
