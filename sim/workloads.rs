@@ -91,7 +91,8 @@ impl User {
         };
         let headers = match expected {
             Some(seq) => format!("Nats-Expected-Last-Subject-Sequence: {seq}\r\n"),
-            None if tries > 1 => format!("Nats-Msg-Id: {id}\r\n"),
+            // A cut link holds a copy for a former leader, which may lead again when that arrives.
+            None if tries > 1 || self.sim.world.has_cuts() => format!("Nats-Msg-Id: {id}\r\n"),
             None => String::new(),
         };
         let (subject, mut answer) = (family.subject(id % KEYS), Err(Refusal::Unsent));

@@ -76,6 +76,11 @@ impl World {
         self.0.net.lock().cuts.insert((from.index(), to.index()));
     }
 
+    /// Whether any link is cut.
+    pub fn has_cuts(&self) -> bool {
+        !self.0.net.lock().cuts.is_empty()
+    }
+
     /// Mends the links from and to a host.
     pub fn heal(&self, host: &Host) {
         let mut net = self.0.net.lock();
