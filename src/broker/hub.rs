@@ -52,6 +52,8 @@ pub struct Hub {
     pub(super) congested_link: SlowLink,
     /// The one that was last jammed, which a congested one must not hide.
     pub(super) jammed_link: SlowLink,
+    /// The output that closed connections are still writing.
+    pub(super) closing_output: Arc<crate::base::tally::Tally>,
     /// What routes and gateways may have to carry beyond their limit.
     pub interest_size: Arc<InterestSize>,
     /// The server's name, once it has one.
@@ -145,6 +147,7 @@ impl Hub {
             next_warning: AtomicU64::new(0),
             congested_link: SlowLink::default(),
             jammed_link: SlowLink::default(),
+            closing_output: Arc::default(),
             interest_size: Arc::default(),
             server_name: OnceLock::new(),
             cluster: ArcSwap::default(),

@@ -24,7 +24,7 @@ use super::hub::Hub;
 use super::kind::Kind;
 use super::websocket::{Carrier, WebsocketSession};
 use crate::base::Mono;
-use crate::base::limits::{MAX_PENDING, WRITE_ROUNDS};
+use crate::base::limits::{CLOSING_OUTPUT_MAX, MAX_PENDING, SMALL_OUTPUT, WRITE_ROUNDS};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::net::Stream;
 use crate::tls::session::TlsSession;
@@ -695,7 +695,9 @@ impl Outbound {
     /// Takes no more output. Completes when everything queued is written, or at the write deadline.
     pub async fn finish(&self, flush: bool) {
         self.state.lock().closed = true;
-        if flush {
+        let (mut held, pending) = (self.hub.closing_output.hold(), self.pending());
+        held.set(pending);
+        if flush && (pending <= SMALL_OUTPUT || held.of_others() < CLOSING_OUTPUT_MAX) {
             let clock = self.hub.env.clock();
             let end = clock.now().after(self.write_deadline());
             while let Some(waiting) = self.waiting() {

@@ -259,7 +259,13 @@ impl Server {
     ) {
         let (ctx, clock) = (&self.0.ctx, self.0.env.clock());
         let mut wait = ACCEPT_WAIT.0;
+        // Each client and leaf node causes events, which are never dropped.
+        let is_for_peers = matches!(kind, "Route" | "Gateway");
+        let backlog = || ctx.observer().filter(|_| !is_for_peers)?.backlog().map(Box::pin);
         loop {
+            if let Some(sent) = backlog() {
+                sent.await;
+            }
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     wait = ACCEPT_WAIT.0;

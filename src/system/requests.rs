@@ -157,7 +157,9 @@ impl Request {
             Asker::Own => (account.name.clone(), connection),
             Asker::Described(info) => {
                 let Described { acc, svc, id } = json::from_slice(info).unwrap_or_default();
-                // An id means something only to the server that gave it.
+                // An id means something only to the server that gave it. An exporter that passes the
+                // request on would overhear the answer about that client.
+                let id = id.filter(|_| account.is_system && svc.is_empty());
                 let client = if sender == Sender::Import { id } else { connection };
                 (if svc.is_empty() { acc } else { svc }, client)
             }

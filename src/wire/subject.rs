@@ -252,6 +252,7 @@ pub fn is_server_request(subject: &[u8]) -> bool {
 /// Whether JetStream's API of any domain takes messages on this subject as requests.
 #[inline]
 pub(crate) fn is_api_request(subject: &[u8]) -> bool {
+    let subject = split_return_path(subject).map_or(subject, |(_, rest)| rest);
     subject.strip_prefix(b"$JS.").is_some_and(|rest| {
         let mut tokens = tokens(rest);
         match [(); 3].map(|()| tokens.next().unwrap_or_default()) {

@@ -278,3 +278,15 @@ fn a_hub_gets_its_own_names_for_the_requester_and_no_uncovered_trace() {
     assert!(request.headers.contains(r#"{"acc":"X","svc":"H"}"#), "{}", request.headers);
     assert!(!request.headers.contains("secret"), "{}", request.headers);
 }
+
+#[test]
+fn an_exporter_cannot_ask_for_the_permissions_of_an_importer() {
+    let server = Server::start(
+        "system_account: SYS, accounts { SYS {}
+          A { users: [{user: a, password: a, permissions: {publish: {deny: secret}}}]
+              imports: [{service: {account: X, subject: help}, share: true}] }
+          X { exports: [{service: help}], mappings: {help: '$SYS.REQ.USER.INFO'} } }",
+    );
+    let answer = server.client("a").request("help", "", "").json().to_string();
+    assert!(!answer.contains("secret"), "{answer}");
+}

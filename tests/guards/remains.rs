@@ -64,3 +64,18 @@ fn a_latency_report_has_no_long_name() {
     requester.send("UNSUB 99\r\n");
     assert_eq!(service.next(reports).json()["requestor"]["name"].as_str().unwrap().len(), 256);
 }
+
+#[test]
+fn closed_connections_keep_a_bounded_amount_of_output() {
+    let server = Server::start("write_deadline: 600s, max_pending: 128MB");
+    let subs: String = (0..60).map(|sid| format!("SUB a {sid}\r\n")).collect();
+    let input = format!("{subs}PUB a 1000000\r\n{}\r\nX\r\n", "x".repeat(1_000_000));
+    let close_unread = |_| {
+        let mut client = Client::connect(server.port, &json!({}));
+        client.send(&input);
+        eventually("it is closed", || (server.get("/varz")["connections"] == 0).then_some(()));
+        client
+    };
+    let _sockets: Vec<_> = (0..24).map(close_unread).collect();
+    assert!(server.peak_memory() < 1000, "{} MB", server.peak_memory());
+}

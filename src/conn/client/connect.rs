@@ -103,6 +103,13 @@ impl Session {
         endpoint.set_flag(flag::HEADERS, self.state.limits.headers);
         self.remember(&options);
         if !first {
+            // Until it has logged in again, no account's limits bound its output.
+            let out = &client.endpoint.out;
+            let written = async {
+                out.below(crate::base::limits::SMALL_OUTPUT).await;
+                Ok(())
+            };
+            until_closed(&client.endpoint, Box::pin(written)).await?;
             self.leave_account();
         }
         let same = before.is_some_and(|before| before.credentials() == options.credentials());

@@ -321,6 +321,12 @@ impl Session {
                     return (at + len, Some(Turn::Connect(Zeroizing::new(json.to_vec()))));
                 }
                 Step::Op(op, len) => {
+                    // Interest is never dropped, and a wait after it would end with the connection.
+                    if matches!(op, Op::Sub(_))
+                        && let Some(link) = self.who.hub.jammed_link()
+                    {
+                        return (at, Some(Turn::Stall(link)));
+                    }
                     let delivers_first = match op {
                         // Deliver earlier messages before the subscription ends.
                         Op::Unsub(_) => true,

@@ -43,13 +43,15 @@ impl Leaf {
     /// subscriptions of the connection, so a peer that keeps sending changes is slowed.
     pub(super) fn hear_imports(&self, ids: BTreeSet<ImportId>) -> Duration {
         let now = self.ctx.hub.env.clock().now();
-        let work = self.subs.count() + self.account().imports().len();
+        if self.ctl().imports.heard == ids {
+            return Duration::ZERO;
+        }
+        let subs = self.subs.all();
+        let units = subs.iter().map(|(_, sub)| 1 + (sub.subject().len() + sub.queue().len()) / 256);
+        let work = units.sum::<usize>() + self.account().imports().len();
         let cost = COST_EACH.saturating_mul(u32::try_from(work).unwrap_or(u32::MAX));
         let paid_until = {
             let state = &mut self.ctl().imports;
-            if state.heard == ids {
-                return Duration::ZERO;
-            }
             (state.heard, state.paid_until) = (ids, state.paid_until.max(now).after(cost));
             state.paid_until
         };

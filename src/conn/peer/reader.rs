@@ -289,6 +289,14 @@ impl Read<'_> {
                 pause = Some(Turn::Pause(throttle.clone()));
                 break;
             }
+            // Interest is never dropped, and a wait after it would end with the connection.
+            if matches!(op, Op::Sub { .. } | Op::Info(_))
+                && self.source.from.is_leaf_link()
+                && let Some(link) = connection.ctx.hub.jammed_link()
+            {
+                pause = Some(Turn::Wait(link));
+                break;
+            }
             if traces {
                 connection.trace_received(&op, rest);
             }
