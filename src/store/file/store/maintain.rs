@@ -112,11 +112,18 @@ impl FileStore {
 
     /// Rewrites blocks that have lost more than half of their content, and removes empty ones.
     fn compact_blocks(&mut self) -> Result<(), StoreError> {
-        let mut at = 0;
+        // The bytes of deleted records so far, less those of the tombstones that they can explain.
+        let (mut at, mut deleted) = (0, 0_u64);
         while at + 1 < self.blocks.len() {
-            let Some(block) = self.blocks.get(at) else { break };
+            let Some(block) = self.blocks.get_mut(at) else { break };
+            let dead = block.len().saturating_sub(block.bytes);
+            if block.compact && deleted < dead.min(block.doubted_at) {
+                // The records of some of its tombstones have left the earlier files.
+                (block.compact, block.doubted_at) = (false, deleted);
+            }
             let sparse = block.bytes.saturating_mul(2) < block.len() && !block.compact;
             if !sparse {
+                deleted = if block.compact { deleted.saturating_sub(dead) } else { deleted + dead };
                 at += 1;
                 continue;
             }

@@ -39,6 +39,8 @@ pub(super) struct MessageBlock {
     pub unsynced: bool,
     /// Whether rewriting the block would not make it smaller.
     pub compact: bool,
+    /// The deleted bytes in earlier blocks when `compact` was last doubted.
+    pub doubted_at: u64,
     /// Its length when it was last found empty, but kept for its tombstones.
     pub kept_at: u64,
     /// The store's count of reads when the block was last read.
@@ -84,6 +86,7 @@ impl MessageBlock {
             schedules: state.schedules,
             unsynced: false,
             compact: false,
+            doubted_at: u64::MAX,
             used: 0,
             hash: KeyedHash::for_block(&disk.stream, state.index),
             body: Body::new(state.index, written, packed),

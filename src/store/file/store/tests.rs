@@ -121,6 +121,20 @@ fn many_blocks_of_tombstones_do_not_all_have_the_last_sequence() {
 }
 
 #[test]
+fn tombstones_go_after_their_records() {
+    let mut files = files();
+    files.put(600);
+    for is_third in [true, false] {
+        files.remove((2..=600).filter(|seq| (seq % 3 == 0) == is_third));
+        files.put(1);
+        (0..3).for_each(|_| files.store.maintain().unwrap());
+    }
+    let len: u64 = files.store.blocks.iter().map(|block| block.len()).sum();
+    assert!(len < 1200, "{len}");
+    files.reopen_without_index();
+}
+
+#[test]
 fn what_was_removed_before_a_truncation_does_not_come_back_with_it() {
     let mut files = files();
     files.put(25);
