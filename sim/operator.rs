@@ -139,7 +139,19 @@ impl Operator {
             self.sim.scaled_to_one.borrow_mut().insert(self.family.mark());
         }
         let what = format!("STREAM.UPDATE.{}", stream.name);
-        while self.ask(&what, &stream.config()).await.is_err() && !self.must_end() {}
+        let (sim, family) = (self.sim.clone(), self.family.clone());
+        let update =
+            async { while self.ask(&what, &stream.config()).await.is_err() && !self.must_end() {} };
+        // A stream that loses its only copy while it scales up never gets a leader that could answer.
+        let give_up = async {
+            sim.until(|| family.is_lost.get() && sim.phase.get() > Phase::Majority).await;
+            sim.sleep(60 * SECOND).await;
+        };
+        tokio::select! {
+            biased;
+            () = update => {}
+            () = give_up => self.client = Client::new(&sim),
+        }
         self.await_placement(stream, None).await;
         self.sim.world.count("scale");
     }
