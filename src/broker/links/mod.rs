@@ -206,6 +206,12 @@ impl Account {
             .collect()
     }
 
+    /// Subscribes to the responses of this account's services ahead of the first request. A server that
+    /// learns of a request from a third one could otherwise respond before it knows of that interest.
+    pub fn listen_for_responses(self: &Arc<Self>, hub: &Arc<Hub>) {
+        self.relay(hub).listen_once();
+    }
+
     /// The account's relay, created on first use.
     fn relay(self: &Arc<Self>, hub: &Arc<Hub>) -> &Arc<Relay> {
         self.links.relay.get_or_init(|| Relay::new(hub, self))

@@ -178,6 +178,11 @@ impl Relay {
         relay
     }
 
+    #[inline]
+    pub(super) fn listen_once(&self) {
+        self.listening.call_once(|| self.listen());
+    }
+
     /// Subscribes to the responses of this account's services. Deferred until the first request,
     /// because other servers load every account in which they see interest.
     fn listen(&self) {
@@ -423,7 +428,7 @@ impl Relay {
 
     /// Lets `add`, which must take no lock, add pending responses.
     fn owe_all<T>(self: &Arc<Self>, add: impl FnOnce(&mut Pending<'_>) -> T) -> T {
-        self.listening.call_once(|| self.listen());
+        self.listen_once();
         let mut pending = self.debts.lock();
         let added = add(&mut pending);
         let overflowed = pending.overflowed;

@@ -130,6 +130,7 @@ impl ClusterApi {
         ctx.join(Arc::<Self>::downgrade(&api));
         let streams: Weak<dyn service::ClusterStreams> = Arc::<Self>::downgrade(&api) as _;
         ctx.hub.cluster_streams.store(Some(Arc::new(streams)));
+        ctx.system.iter().for_each(|system| system.listen_for_responses(&ctx.hub));
         api.meta.start()?;
         api.node.subscribe(&api.endpoint, b"$JS.API.>", b"api");
         api.node.subscribe(&api.endpoint, reminders::SUBJECT, b"reminder");
@@ -228,6 +229,7 @@ impl ClusterApi {
                 let cluster = self.clone();
                 self.ctx.tasks.spawn_blocking_task(async move {
                     while let Some((control, request)) = queue.pop() {
+                        cluster.await_system_links().await;
                         // A panic would otherwise leave the queue busy forever.
                         let handle = async {
                             match control {
@@ -241,6 +243,16 @@ impl ClusterApi {
                     }
                 });
             }
+        }
+    }
+
+    /// Answers and audits in the system account are never dropped, so a tenant's must not pile up.
+    async fn await_system_links(&self) {
+        let ctx = &self.ctx;
+        while ctx.system.as_ref().is_some_and(|system| system.backlogged_link().is_some())
+            && !ctx.tasks.is_cancelled()
+        {
+            ctx.hub.env.clock().sleep(api::AGAIN.0).await;
         }
     }
 

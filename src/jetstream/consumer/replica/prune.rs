@@ -24,7 +24,7 @@ impl Replica {
         };
         {
             let mut locked = stream.lock();
-            if stream.is_unreliable() {
+            if stream.is_unreliable() || stream.write_error().is_some() {
                 return;
             }
             seqs.retain(|seq| !is_in_store(locked.store.get_mut(), *seq));

@@ -495,6 +495,9 @@ impl Replica {
             return Err(LogError::Invariant);
         }
         let before = self.assignment.swap(assignment.clone());
+        if assignment.group.desired.is_none() {
+            *self.only_copy.lock() = only_copy::OnlyCopy::default();
+        }
         let other_group = before.group.name != assignment.group.name;
         let has_group = self.lifecycle.is_replicated();
         if !other_group && has_group == assignment.group.is_replicated() {
