@@ -616,11 +616,7 @@ impl Batch {
         for target in &mut touched {
             let (msgs, bytes, sent) = self.write_to(by, input, target);
             // Replication does not count: an account does not wait for one slow server.
-            if sent == Sent::Stalled
-                && by.posted
-                && by.scope.from != Kind::Internal
-                && target.endpoint.is_backlogged()
-            {
+            if by.posted && by.scope.from != Kind::Internal && target.endpoint.is_backlogged() {
                 by.scope.account.backlog.set(&target.endpoint);
                 let service = by.endpoint.service().and_then(std::sync::Weak::upgrade);
                 if let Some(slow) = service.as_ref().and_then(|service| service.slow_link()) {

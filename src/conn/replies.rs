@@ -181,6 +181,9 @@ impl Requester<'_> {
                     let found = self.subscribers(&exporter, &to);
                     responder = responder.max(self.responder(&exporter, &to, &found, followed));
                 }
+                if *followed > IMPORTS_MAX {
+                    return Responder::Api;
+                }
             }
         }
         responder

@@ -55,7 +55,7 @@ impl Requester<'_> {
                 let step = (exporter.id, to.clone());
                 if followed.contains(&step) {
                     continue;
-                } else if followed.len() >= RESPONDER_SEARCH_MAX {
+                } else if followed.len().max(left.len()) >= RESPONDER_SEARCH_MAX {
                     return Some(sent.to.to_vec());
                 }
                 followed.push(step);

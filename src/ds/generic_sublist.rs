@@ -7,6 +7,7 @@
 
 use crate::base::long_step;
 use crate::base::small_map::SmallMap;
+use crate::ds::is_oversized;
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, Tokens, WILDCARD, tokens};
 use hashbrown::HashMap;
 use smallvec::{SmallVec, smallvec};
@@ -96,6 +97,9 @@ impl<T> Literals<T> {
             Self::One(one) if *one.0 == *token => Some(one.1),
             Self::Many(mut many) => {
                 let node = many.remove(token);
+                if is_oversized(many.len(), many.capacity()) {
+                    many.shrink_to_fit();
+                }
                 *self = Self::Many(many);
                 node
             }

@@ -10,3 +10,8 @@ pub mod ring;
 pub mod seq_set;
 pub mod state_file;
 pub mod subject_tree;
+
+/// Whether a table or list should shrink. Limits count its elements, not the room that it once needed.
+pub(crate) fn is_oversized(len: usize, capacity: usize) -> bool {
+    capacity > 32 && len < capacity / 8
+}

@@ -3,6 +3,7 @@
 use super::Collect;
 use crate::base::long_step;
 use crate::broker::sub::Subscription;
+use crate::ds::is_oversized;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -152,7 +153,7 @@ impl Many {
         let Some(at) = self.find(sub.queue()) else { return false };
         let removed = take(&mut self.groups[at], sub);
         if self.groups[at].is_empty() {
-            self.groups.swap_remove(at);
+            swap_remove(&mut self.groups, at);
             self.by_name.remove(sub.queue());
             if let Some(moved) =
                 self.groups.get(at).and_then(|g| self.by_name.get_mut(g[0].queue()))
@@ -164,13 +165,20 @@ impl Many {
     }
 }
 
+fn swap_remove<T>(list: &mut Vec<T>, at: usize) {
+    list.swap_remove(at);
+    if is_oversized(list.len(), list.capacity()) {
+        list.shrink_to_fit();
+    }
+}
+
 /// Removes `sub` from its list without a search, since it knows its index.
 fn take(list: &mut Vec<Arc<Subscription>>, sub: &Arc<Subscription>) -> bool {
     let slot = sub.slot();
     if !list.get(slot).is_some_and(|held| Arc::ptr_eq(held, sub)) {
         return false;
     }
-    list.swap_remove(slot);
+    swap_remove(list, slot);
     if let Some(moved) = list.get(slot) {
         moved.set_slot(slot);
     }

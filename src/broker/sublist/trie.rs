@@ -4,6 +4,7 @@ use super::entry::Entry;
 use crate::base::long_step;
 use crate::broker::hash::Seed;
 use crate::broker::sub::Subscription;
+use crate::ds::is_oversized;
 use crate::wire::subject;
 use hashbrown::HashMap;
 use std::sync::Arc;
@@ -188,6 +189,9 @@ fn remove(level: &mut Level, rest: Option<&[u8]>, sub: &Arc<Subscription>) -> bo
             b">" => level.rest = None,
             _ => {
                 level.literals.remove(token);
+                if is_oversized(level.literals.len(), level.literals.capacity()) {
+                    level.literals.shrink_to_fit();
+                }
             }
         }
     }

@@ -103,6 +103,7 @@ impl Session {
         endpoint.set_flag(flag::HEADERS, self.state.limits.headers);
         self.remember(&options);
         if !first {
+            self.drop_subs();
             // Until it has logged in again, no account's limits bound its output.
             let out = &client.endpoint.out;
             let written = async {
@@ -479,6 +480,14 @@ impl Session {
     /// Drops all subscriptions and rights to respond, and returns to the global account, before the
     /// client enters another account or handles a second CONNECT.
     fn leave_account(&mut self) {
+        self.drop_subs();
+        self.who.endpoint.forget_replies(self.who.hub.env.clock().now());
+        let global = self.who.ctx().accounts.global().clone();
+        self.who.account = global.clone();
+        self.who.client.move_to(global);
+    }
+
+    fn drop_subs(&self) {
         let subs = self.who.endpoint.take_subs(false);
         for sub in &subs {
             sub.close();
@@ -487,10 +496,6 @@ impl Session {
             }
         }
         self.who.account.sublist.remove_batch(&subs);
-        self.who.endpoint.forget_replies(self.who.hub.env.clock().now());
-        let global = self.who.ctx().accounts.global().clone();
-        self.who.account = global.clone();
-        self.who.client.move_to(global);
     }
 
     /// Refuses the client. The error that it gets does not reveal what was wrong.

@@ -212,8 +212,12 @@ impl<'a> Reader<'a> {
         if self.is_null() {
             return Ok(T::default());
         }
-        let number = std::str::from_utf8(self.json).ok().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| self.mismatch(go_type))
+        self.parsed().ok_or_else(|| self.mismatch(go_type))
+    }
+
+    /// Makes no error, which would copy the whole path.
+    fn parsed<T: std::str::FromStr>(&self) -> Option<T> {
+        std::str::from_utf8(self.json).ok()?.parse().ok()
     }
 
     /// The members of the object and of the earlier ones; `None` if the value is neither an object
@@ -385,9 +389,9 @@ impl<'de> Deserializer<'de> for Reader<'de> {
                 }
                 entries => visitor.visit_map(MapDeserializer::new(entries.into_iter())),
             },
-            _ => match (self.number::<i64>(""), self.number::<u64>("")) {
-                (Ok(number), _) => visitor.visit_i64(number),
-                (_, Ok(number)) => visitor.visit_u64(number),
+            _ => match (self.parsed(), self.parsed()) {
+                (Some(number), _) => visitor.visit_i64(number),
+                (_, Some(number)) => visitor.visit_u64(number),
                 _ => visitor.visit_f64(self.number("float64")?),
             },
         }
