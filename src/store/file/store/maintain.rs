@@ -114,15 +114,17 @@ impl FileStore {
     fn compact_blocks(&mut self) -> Result<(), StoreError> {
         // The bytes of deleted records so far, less those of the tombstones that they can explain.
         let (mut at, mut deleted) = (0, 0_u64);
+        let mut earlier_len = 0;
         while at + 1 < self.blocks.len() {
             let Some(block) = self.blocks.get_mut(at) else { break };
             let dead = block.len().saturating_sub(block.bytes);
-            if block.compact && deleted < dead.min(block.doubted_at) {
-                // The records of some of its tombstones have left the earlier files.
-                (block.compact, block.doubted_at) = (false, deleted);
+            if block.compact && deleted < dead && earlier_len < block.doubted_at {
+                // The records of some of its tombstones may have left the earlier files.
+                (block.compact, block.doubted_at) = (false, earlier_len);
             }
             let sparse = block.bytes.saturating_mul(2) < block.len() && !block.compact;
             if !sparse {
+                earlier_len += block.len();
                 deleted = if block.compact { deleted.saturating_sub(dead) } else { deleted + dead };
                 at += 1;
                 continue;
@@ -134,6 +136,7 @@ impl FileStore {
             let stays = self.blocks.get(at).is_some_and(|block| block.index == index);
             if stays {
                 self.rewrite_block(at)?;
+                earlier_len += self.blocks.get(at).map_or(0, |block| block.len());
                 at += 1;
             }
         }

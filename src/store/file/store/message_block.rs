@@ -39,7 +39,7 @@ pub(super) struct MessageBlock {
     pub unsynced: bool,
     /// Whether rewriting the block would not make it smaller.
     pub compact: bool,
-    /// The deleted bytes in earlier blocks when `compact` was last doubted.
+    /// The length of all earlier blocks when `compact` was last doubted.
     pub doubted_at: u64,
     /// Its length when it was last found empty, but kept for its tombstones.
     pub kept_at: u64,
