@@ -74,6 +74,26 @@ fn an_adopter_whose_write_takes_effect_late_publishes_the_will() {
 }
 
 #[test]
+fn a_server_that_returns_during_its_last_ping_keeps_its_new_sessions() {
+    let broker = Broker::with("js_api_timeout: '3s'", USERS);
+    let (_device, mut nats) = (broker.device("device"), broker.client("all"));
+    let (pings, adopted) = (nats.subscribe("$MQTT.JSA.other.PI"), nats.subscribe("$MQTT.sess.*"));
+    let write = |nats: &mut Client, id: &str| {
+        let (hash, record) =
+            (short_hash(id), json!({"id": id, "origin": "other", "v5": {"expiry": 600}}));
+        let reply = format!("$MQTT.JSA.other.SP.{hash}.rs-1");
+        nats.publish(&format!("$MQTT.sess.{hash}"), &reply, "", record.to_string());
+        assert_eq!(nats.next(adopted).json(), record);
+    };
+    write(&mut nats, "old");
+    (0..3).for_each(|_| drop(nats.next(pings)));
+    write(&mut nats, "new");
+    nats.next(pings);
+    let ids: Vec<_> = nats.drain(adopted).iter().map(|write| write.json()["id"].take()).collect();
+    assert_eq!(ids, ["old"]);
+}
+
+#[test]
 fn an_adoption_just_before_a_connect_is_no_takeover() {
     let broker = Broker::start();
     let mut nats = broker.client("all");

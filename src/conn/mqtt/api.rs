@@ -146,6 +146,8 @@ pub(super) struct Api {
     /// Pending requests, by the number that ends their reply subject.
     waiting: Mutex<HashMap<u64, Waiting>>,
     permits: Semaphore,
+    /// Those for writes, so that a CONNECT which has begun to write does not wait behind new ones.
+    writes: Semaphore,
     /// Further permits, for requests that create a consumer.
     pub(super) creations: Semaphore,
 }
@@ -263,6 +265,7 @@ impl Api {
             next: AtomicU64::new(0),
             waiting: Mutex::new(Rank::Leaf, HashMap::new()),
             permits: Semaphore::new(REQUESTS_MAX),
+            writes: Semaphore::new(REQUESTS_MAX),
             creations: Semaphore::new(CREATIONS_MAX),
         }
     }
@@ -496,7 +499,9 @@ impl Api {
     ) -> Result<Vec<u8>, ApiError> {
         // The copies of a will must not wait, or its device could return and publish first.
         let is_copy = subject.starts_with(MESSAGES.1) || subject.starts_with(RETAINED.1);
-        let permit = if is_copy { None } else { Some(self.permits.acquire().await) };
+        let is_write = matches!(kind, kind::STORE | kind::STORE_SESSION);
+        let permits = if is_write { &self.writes } else { &self.permits };
+        let permit = if is_copy { None } else { Some(permits.acquire().await) };
         let (reply, number) = self.reply(kind, about);
         let (sender, answer) = oneshot::channel();
         self.waiting.lock().insert(number, Waiting::Request(sender));
@@ -609,6 +614,22 @@ impl Api {
         got.message
             .filter(is_asked)
             .ok_or_else(|| ApiError::Refused { code: ApiError::NO_MESSAGE, description: none() })
+    }
+
+    /// The last sequence of a stream.
+    pub(super) async fn last_seq(&self, stream: &str) -> Result<u64, ApiError> {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Info {
+            state: State,
+        }
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct State {
+            last_seq: u64,
+        }
+        let info: Info = self.request(kind::STREAM_INFO, "STREAM.INFO", &[stream], &()).await?;
+        Ok(info.state.last_seq)
     }
 
     /// Deletes a message if it is there.

@@ -165,13 +165,13 @@ impl Connection {
                 clock.sleep(ATTEMPTS.1).await;
                 continue;
             }
-            if clock.now().since(began) > SLOW_CONNECT && self.has_given_up().await {
+            if self.has_given_up(began).await {
                 return Err(CloseReason::ClientClosed.into());
             }
             self.replace_holder(sessions, &session).await;
             reserved.begin_claim();
             let present = self
-                .take(sessions, &session, connect)
+                .take(sessions, &session, connect, began)
                 .await
                 .inspect_err(|_| sessions.abandon(&session))?;
             // Save even if nothing changed, so that other servers see the takeover.
@@ -194,8 +194,10 @@ impl Connection {
 
     /// Whether the client has closed the connection after nothing but its CONNECT. It may be on another
     /// server by now, and must neither lose its session there nor have this will published.
-    async fn has_given_up(&mut self) -> bool {
-        if !self.input.is_empty() {
+    async fn has_given_up(&mut self, began: Mono) -> bool {
+        if self.inner.who.hub.env.clock().now().since(began) < SLOW_CONNECT
+            || !self.input.is_empty()
+        {
             return false;
         }
         let mut buffer = vec![0; 16 << 10];
@@ -246,10 +248,11 @@ impl Connection {
 
     /// Attaches the client to the session. Returns CONNACK's "session present" flag.
     async fn take(
-        &self,
+        &mut self,
         sessions: &Sessions,
         session: &Arc<Session>,
         connect: &Connect,
+        began: Mono,
     ) -> Result<bool, Ended> {
         let now_ms = wall_ms(&sessions.api.hub);
         let (had_record, present, will_is_due) = {
@@ -266,6 +269,9 @@ impl Connection {
         will::end_stored(sessions, session, will_is_due).await.map_err(unable)?;
         if had_record && !present {
             session.clear(sessions, true).await.map_err(unable)?;
+        }
+        if self.has_given_up(began).await {
+            return Err(CloseReason::ClientClosed.into());
         }
         let will = match connect.will.as_ref().filter(|_| self.version == Version::V5) {
             Some(will) => self

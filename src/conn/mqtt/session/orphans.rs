@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Time until the first round. Clients that return before it keep their sessions.
 const FIRST_ROUND: Duration = Duration::from_secs(3);
@@ -35,6 +36,8 @@ pub(crate) struct Watch {
 #[derive(Debug, Default)]
 struct Watched {
     missed: u8,
+    /// The end of the stream before the last ping that it missed. A later record may be of its next run.
+    silent_after: u64,
     /// Hash and sequence of the records taken from it. It may only have been cut off, and must then
     /// close their clients.
     taken: Vec<(String, u64)>,
@@ -53,8 +56,16 @@ impl Watch {
         self.needs_search.store(true, Ordering::Relaxed);
     }
 
+    /// Notes that a server has written a record. One that counts as gone may fail again before a ping.
+    pub(crate) fn note_write(&self, server: &str) {
+        self.add(server);
+        if self.servers.lock().get(server).is_some_and(|one| one.missed >= MISSED_MAX) {
+            self.search_again();
+        }
+    }
+
     /// Starts watching a server, which must be one that answers pings.
-    pub(crate) fn add(&self, server: &str) {
+    fn add(&self, server: &str) {
         let mut servers = self.servers.lock();
         if !servers.contains_key(server) && servers.len() < SERVERS_MAX && is_name(server) {
             servers.insert(server.to_owned(), Watched::default());
@@ -70,8 +81,17 @@ impl Watch {
         }
     }
 
-    fn is_gone(&self, server: &str) -> bool {
-        self.servers.lock().get(server).is_some_and(|watched| watched.missed >= MISSED_MAX)
+    /// Whether a server is gone since it wrote the record at `seq`. The next round decides on a record
+    /// that is too new.
+    fn is_gone(&self, server: &str, seq: u64) -> bool {
+        let servers = self.servers.lock();
+        let Some(watched) = servers.get(server).filter(|one| one.missed >= MISSED_MAX) else {
+            return false;
+        };
+        if seq > watched.silent_after {
+            self.search_again();
+        }
+        seq <= watched.silent_after
     }
 }
 
@@ -81,10 +101,9 @@ impl Sessions {
         let clock = self.api.hub.env.clock();
         clock.sleep(FIRST_ROUND).await;
         loop {
-            let servers: Vec<String> = self.watch.servers.lock().keys().cloned().collect();
-            all(servers.iter().map(|server| self.check(server)).collect::<Vec<_>>()).await;
+            self.check_all().await;
             if self.watch.needs_search.swap(false, Ordering::Relaxed) {
-                match self.search().await {
+                match self.search_and_check().await {
                     // The next search must still know which servers are gone.
                     Ok(()) if self.watch.needs_search.load(Ordering::Relaxed) => {}
                     Ok(()) => self
@@ -99,12 +118,37 @@ impl Sessions {
         }
     }
 
+    /// A search can take long, and must stop taking the clients of a server that is back.
+    async fn search_and_check(self: &Arc<Self>) -> Result<(), ApiError> {
+        let ended = Notify::new();
+        let search = async {
+            let outcome = self.search().await;
+            ended.notify_one();
+            outcome
+        };
+        let checks = async {
+            while self.api.hub.env.clock().timeout(INTERVAL, ended.notified()).await.is_none() {
+                self.check_all().await;
+            }
+        };
+        tokio::join!(search, checks).0
+    }
+
+    async fn check_all(&self) {
+        let servers: Vec<String> = self.watch.servers.lock().keys().cloned().collect();
+        all(servers.iter().map(|server| self.check(server)).collect::<Vec<_>>()).await;
+    }
+
     async fn check(&self, server: &str) {
+        let is_last_chance =
+            self.watch.servers.lock().get(server).is_some_and(|one| one.missed >= MISSED_MAX - 1);
+        let end = if is_last_chance { self.api.last_seq(SESSIONS.0).await.unwrap_or(0) } else { 0 };
         let answers = self.api.ping(server).await;
         let taken = {
             let mut servers = self.watch.servers.lock();
             let Some(watched) = servers.get_mut(server) else { return };
             watched.missed = if answers { 0 } else { watched.missed.saturating_add(1) };
+            watched.silent_after = if answers { 0 } else { watched.silent_after.max(end) };
             if watched.missed == MISSED_MAX {
                 self.watch.search_again();
             }
@@ -137,7 +181,7 @@ impl Sessions {
             if !is_own && record.is_extended() {
                 self.watch.add(&origin);
             }
-            if is_own || record.is_extended() && self.watch.is_gone(&origin) {
+            if is_own || record.is_extended() && self.watch.is_gone(&origin, seq) {
                 let session = Arc::new(Session::restore(seq, record));
                 if self.subject(&session.hash) == stored.subject && is_client_id(&session.id) {
                     self.adopt(&session, &origin).await;

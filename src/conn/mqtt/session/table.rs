@@ -408,7 +408,7 @@ impl Sessions {
             return;
         }
         if subject::token_at(arrival.to, 6).starts_with(OURS.as_bytes()) {
-            self.watch.add(&String::from_utf8_lossy(server));
+            self.watch.note_write(&String::from_utf8_lossy(server));
         }
         let Some(session) = self.by_hash(&String::from_utf8_lossy(hash)) else { return };
         if let Some(announced) = self.table.lock().claims.get_mut(&*session.id) {
