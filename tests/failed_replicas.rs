@@ -151,6 +151,17 @@ impl Cluster {
         found
     }
 
+    /// Polls all servers for three seconds.
+    async fn stays_healthy(&self) {
+        let end = self.world.now() + 3000 * MILLI;
+        while self.world.now() < end {
+            for at in 0..3 {
+                let health = self.exchange(at, 8222, "GET /healthz HTTP/1.0\r\n\r\n").await;
+                assert!(health.contains("200 OK"), "{health}");
+            }
+        }
+    }
+
     fn stream(&self, at: usize) -> Arc<Stream> {
         self.servers[at].1.jetstream().unwrap().account("$G").unwrap().stream("S").unwrap()
     }
@@ -462,6 +473,16 @@ fn a_confirmed_stream_takes_messages_at_once() {
 }
 
 #[test]
+fn servers_stay_healthy_while_a_stream_is_created_and_deleted() {
+    with_uneven_cluster(async |cluster| {
+        tokio::join!(cluster.create(3), cluster.stays_healthy());
+        let (deleted, ()) =
+            tokio::join!(cluster.request("$JS.API.STREAM.DELETE.S", ""), cluster.stays_healthy());
+        assert!(deleted.unwrap().contains("success"));
+    });
+}
+
+#[test]
 fn servers_stay_healthy_while_a_stream_scales_up() {
     for replicas in [1, 2] {
         with_uneven_cluster(async move |cluster| {
@@ -469,17 +490,7 @@ fn servers_stay_healthy_while_a_stream_scales_up() {
             cluster.ask("$JS.API.CONSUMER.CREATE.S.C", consumer("C")).await;
             cluster.publish().await;
             let config = json!({"name": "S", "num_replicas": 3});
-            let watch = async {
-                let end = cluster.world.now() + 3000 * MILLI;
-                while cluster.world.now() < end {
-                    for at in 0..3 {
-                        let health =
-                            cluster.exchange(at, 8222, "GET /healthz HTTP/1.0\r\n\r\n").await;
-                        assert!(health.contains("200 OK"), "{health}");
-                    }
-                }
-            };
-            tokio::join!(cluster.ask("$JS.API.STREAM.UPDATE.S", config), watch);
+            tokio::join!(cluster.ask("$JS.API.STREAM.UPDATE.S", config), cluster.stays_healthy());
             assert!((0..3).all(|at| cluster.stream(at).state().last_seq == 1));
         });
     }

@@ -13,7 +13,7 @@ use crate::jetstream::{JetStream, JsAccount};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long after its creation a consumer may still be about to start.
+/// How long after its creation a stream or consumer may still be about to start.
 const STARTING_NS: u64 = 5_000_000_000;
 
 /// A joining replica without progress for this long is stuck.
@@ -61,6 +61,26 @@ fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str>
 fn is_starting(group: &Group, account: &JsAccount) -> bool {
     let age = account.ctx.hub.env.clock().now().since(group.created);
     group.is_new && age.as_nanos() < STARTING_NS.into() && group.health().is_open
+}
+
+/// Whether a stream that was created during this server's run is being opened, or awaits its first leader.
+fn is_being_created(
+    account: &JsAccount,
+    one: &Assigned,
+    cluster: &Cluster,
+    is_applying: bool,
+) -> bool {
+    let age_ns = account.ctx.now_ns().abs_diff(one.stream.created.unix_ns());
+    let now = account.ctx.hub.env.clock().now();
+    let uptime = cluster.node.meta_group().map_or(Duration::ZERO, |meta| now.since(meta.created));
+    if age_ns >= STARTING_NS || uptime.as_nanos() <= age_ns.into() {
+        return false;
+    }
+    match account.stream(&one.stream.config.name).ok().and_then(|stream| stream.replica()?.group())
+    {
+        Some(group) => is_starting(&group, account) && group.status().applied == 0,
+        None => is_applying,
+    }
 }
 
 /// Whether a replica is on its way into a group that moves or scales up, while all former peers still
@@ -149,6 +169,10 @@ fn find_in(
             .get(asked.consumer)
             .is_some_and(|consumer| consumer.group.has(cluster.node.id));
         match jetstream.account(one.stream.account()) {
+            // Whoever names the stream wants to know whether it serves.
+            Some(account)
+                if asked.stream.is_empty()
+                    && is_being_created(&account, one, cluster, is_applying) => {}
             Some(account) => {
                 problems.extend(check(&account, one, asked.consumer, cluster, is_applying))
             }
