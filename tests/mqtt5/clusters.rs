@@ -225,3 +225,22 @@ fn retained_messages_are_found_without_the_consumer_of_the_index() {
         (names["total"] == 1).then_some(())
     });
 }
+
+#[test]
+fn a_publisher_stays_connected_while_its_streams_change_their_leaders() {
+    let brokers = brokers();
+    let (mut reader, mut writer) = (brokers[0].device("reader"), brokers[1].device("writer"));
+    reader.subscribe("a", 1);
+    let mut nats = brokers[2].client("all");
+    std::thread::scope(|threads| {
+        let operator = threads.spawn(move || {
+            for server in ["n1", "n2", "n3", "n1"] {
+                nats.move_leader("STREAM", "$MQTT_msgs", server);
+            }
+        });
+        for n in (0..).take_while(|_| !operator.is_finished()) {
+            writer.publish("a", &n.to_string(), 1);
+            assert_eq!(reader.take().payload, n.to_string());
+        }
+    });
+}

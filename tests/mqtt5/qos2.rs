@@ -197,3 +197,21 @@ fn a_new_message_replaces_an_unreleased_one_with_its_identifier() {
     }
     broker.await_state("$MQTT_qos2in", "messages", 0);
 }
+
+#[test]
+fn repeated_releases_precede_one_that_was_stored_meanwhile() {
+    let mut broker = Broker::with("ack_wait: '1h'", USERS);
+    let hello = Hello::new("reader").keep(600);
+    let (mut reader, mut writer) = (hello.connect(&broker), broker.device("writer"));
+    reader.subscribe("a", 2);
+    writer.publish("a", "first", 2);
+    let first = reader.message().id;
+    reader.send(&ack(PUBREC, first));
+    assert_eq!(reader.outcome(PUBREL).0, first);
+    reader.leave();
+    broker.restart();
+    let to = format!("$MQTT.out.pubrel.{}", nats_server::model::short_hash("reader"));
+    broker.client("all").request(&to, "NATS/1.0\r\nNmqtt-PubRel:7\r\n\r\n", "");
+    let mut reader = hello.connect(&broker);
+    assert_eq!([(); 2].map(|()| reader.outcome(PUBREL).0), [first, 7]);
+}

@@ -1,6 +1,7 @@
 //! The JetStream API client through which MQTT persists all its state.
 
 use super::delivery::receiver::{Kept, Receiver};
+use super::hand_over::HandOvers;
 use super::names::{MESSAGES, RETAINED, is_name};
 use super::retained::Storing;
 use crate::base::json;
@@ -28,6 +29,9 @@ const REQUESTS_MAX: usize = 256;
 
 /// A server creates one consumer at a time, with a sync. More requests would time out on a slow disk.
 const CREATIONS_MAX: usize = 32;
+
+/// How long a get or deletion is repeated that meets an election, and the pause before that.
+const REPEATS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(50));
 
 /// Begins the last token of reply subjects. Those of upstream's servers have no hyphen.
 pub(super) const OURS: &str = "rs-";
@@ -150,6 +154,7 @@ pub(super) struct Api {
     writes: Semaphore,
     /// Further permits, for requests that create a consumer.
     pub(super) creations: Semaphore,
+    pub(super) hand_overs: HandOvers,
 }
 
 /// The recipient of an answer.
@@ -267,6 +272,7 @@ impl Api {
             permits: Semaphore::new(REQUESTS_MAX),
             writes: Semaphore::new(REQUESTS_MAX),
             creations: Semaphore::new(CREATIONS_MAX),
+            hand_overs: HandOvers::default(),
         }
     }
 
@@ -502,6 +508,10 @@ impl Api {
         let is_write = matches!(kind, kind::STORE | kind::STORE_SESSION);
         let permits = if is_write { &self.writes } else { &self.permits };
         let permit = if is_copy { None } else { Some(permits.acquire().await) };
+        if is_write && !is_copy {
+            let is_held = || self.hand_overs.holds(&self.account, [subject.as_bytes()].into_iter());
+            self.hand_overs.pass(self.hub.env.clock(), is_held).await;
+        }
         let (reply, number) = self.reply(kind, about);
         let (sender, answer) = oneshot::channel();
         self.waiting.lock().insert(number, Waiting::Request(sender));
@@ -565,8 +575,17 @@ impl Api {
         body: &impl Serialize,
     ) -> Result<T, ApiError> {
         let subject = self.subject(operation, names)?;
-        let answer = self.ask(kind, "", &subject, b"", &encode(body)).await?;
-        read(&answer)
+        let (body, clock) = (encode(body), self.hub.env.clock());
+        let end = clock.now().after(REPEATS.0);
+        loop {
+            let answer = self.ask(kind, "", &subject, b"", &body).await?;
+            let may_repeat = || matches!(kind, kind::GET | kind::DELETE) && clock.now() < end;
+            match read(&answer) {
+                Err(problem) if problem.is(ApiError::UNAVAILABLE) && may_repeat() => {}
+                outcome => return outcome,
+            }
+            clock.sleep(REPEATS.1).await;
+        }
     }
 
     /// Sends an API request without waiting for the response.

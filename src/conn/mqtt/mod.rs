@@ -8,6 +8,7 @@
 //! will.rs         wills
 //! shared.rs       shared subscriptions
 //! holds.rs        publishers that wait for a new subscription
+//! hand_over.rs    writes that wait for a new leader
 //! retained/       retained messages
 //! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
@@ -24,6 +25,7 @@ mod connection;
 mod consumers;
 mod delivery;
 mod extras;
+mod hand_over;
 mod holds;
 mod names;
 mod retained;

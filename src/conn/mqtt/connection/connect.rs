@@ -287,7 +287,7 @@ impl Connection {
             state.holder = Arc::downgrade(&self.client);
             state.outbox.rewind();
             if present {
-                state.outbox.pause();
+                state.outbox.pause_for_recall();
             }
             let requests = Requests::starting_at(sessions.api.hub.rng().below(1 << 48));
             state.live = Live { requests, ..Live::default() };

@@ -322,10 +322,17 @@ impl Connection {
         Poll::Ready(Turn::Yield)
     }
 
-    /// Whether what is left for JetStream must wait for a new subscription, in [`Self::settle`].
+    /// Whether what is left for JetStream must wait for a new subscription or leader, in [`Self::settle`].
     fn is_held(&self) -> bool {
-        let has_hold = |link: &Link| link.sessions.holds.has(self.client.endpoint.id);
+        let has_hold = |link: &Link| {
+            link.sessions.holds.has(self.client.endpoint.id) || self.awaits_leader(link)
+        };
         !self.posts.is_empty() && self.link.as_ref().is_some_and(has_hold)
+    }
+
+    fn awaits_leader(&self, Link { sessions, .. }: &Link) -> bool {
+        let (api, subjects) = (&sessions.api, self.posts.iter().map(|post| post.to));
+        !sessions.is_standalone && api.hand_overs.holds(&api.account, subjects)
     }
 
     /// Publishes what the last batch left for JetStream.
@@ -559,6 +566,11 @@ impl Connection {
         let Some(link) = &self.link else { return Ok(()) };
         if !self.posts.is_empty() {
             link.sessions.holds.pass(self.client.endpoint.id, self.inner.who.hub.env.clock()).await;
+            link.sessions
+                .api
+                .hand_overs
+                .pass(self.inner.who.hub.env.clock(), || self.awaits_leader(link))
+                .await;
             link.sessions.api.send(self.posts.take());
         }
         if !self.client.is_settled() {

@@ -21,11 +21,15 @@ use serde::Deserialize;
 use std::pin::pin;
 use std::time::Duration;
 
-/// How long a client waits for the repeated deliveries.
-const GATHERING_MAX: Duration = Duration::from_secs(2);
-/// How often they are requested. A NAK or its delivery is lost if the consumer's leader fails.
-const ROUNDS: usize = 3;
-/// How long it waits for the leaders of consumers and streams, and the pause between its questions.
+/// How long a client waits for the repeated deliveries after each request. A NAK or its delivery is lost
+/// if the consumer's leader changes. The first wait is short, since a consumer also counts deliveries
+/// whose acks are on their way.
+const ROUNDS_MS: [u64; 4] = [400, 1600, 2000, 2000];
+/// Finding a delivery takes a round trip. So a range gets a NAK for each sequence instead, if it has at
+/// most this many for each pending delivery, and in all.
+const NAKS_PER_GET: u64 = 32;
+const NAKS_MAX: u64 = 16_384;
+/// How long a client waits for the leaders of consumers and streams, and the pause between its questions.
 const ELECTION_MAX: Duration = Duration::from_secs(15);
 const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 /// The first and the last pause between the questions whether a consumer has delivered its backlog.
@@ -170,7 +174,7 @@ impl Connection {
     async fn recall_in_rounds(&self, link: &Link, scope: Scope) -> Result<(), ApiError> {
         let (clock, endpoint) = (self.inner.who.hub.env.clock(), &self.client.endpoint);
         let mut consumers = consumers_in(link, scope);
-        for _ in 0..ROUNDS {
+        for wait in ROUNDS_MS.map(Duration::from_millis) {
             let end = clock.now().after(ELECTION_MAX);
             // A closed connection must not keep the session from its client's next one.
             let may_wait = || clock.now() < end && endpoint.closing().is_none();
@@ -184,7 +188,7 @@ impl Connection {
             self.reject_missing(link, &pending, &may_wait).await?;
             let has_found_all = may_wait();
             let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
-            let has_all = clock.timeout(GATHERING_MAX, has_all).await.is_some();
+            let has_all = clock.timeout(wait, has_all).await.is_some();
             if has_found_all && has_all || endpoint.closing().is_some() {
                 break;
             }
@@ -240,7 +244,10 @@ impl Connection {
             (session.lock().outbox.progress(), Posts::default(), 0);
         for consumer in consumers {
             let Pending { stream, config, info } = consumer;
-            let mut progress = progress.remove(&*config.durable_name).unwrap_or_default();
+            let mut progress = match *stream == RELEASES.0 {
+                true => session.lock().outbox.progress_of_releases(),
+                false => progress.remove(&*config.durable_name).unwrap_or_default(),
+            };
             // The consumer's answer does not count what it has delivered since.
             progress.present.retain(|seq| *seq <= info.delivered.stream_seq);
             let missing = info.num_ack_pending.saturating_sub(progress.present.len());
@@ -344,6 +351,12 @@ impl Pending {
         // them, but they are among the consumer's messages behind its ack floor.
         present.sort_unstable();
         let (mut seqs, mut seq) = (absent, self.info.ack_floor.stream_seq);
+        let last = self.info.delivered.stream_seq;
+        let pending = self.info.num_ack_pending as u64;
+        if last.saturating_sub(seq) <= pending.saturating_mul(NAKS_PER_GET).min(NAKS_MAX) {
+            let all = (seq..last).map(|before| before + 1);
+            return Ok(all.filter(|seq| present.binary_search(seq).is_err()).collect());
+        }
         let mut left = self.config.max_ack_pending.saturating_mul(2);
         while left > 0 && may_wait() {
             let next = Get {
@@ -352,7 +365,7 @@ impl Pending {
                 ..Get::default()
             };
             match api.get(self.stream, next).await {
-                Ok(next) if next.seq <= self.info.delivered.stream_seq => seq = next.seq,
+                Ok(next) if next.seq <= last => seq = next.seq,
                 Err(problem) if problem.is_temporary() => {
                     api.hub.env.clock().sleep(ELECTION_PAUSE).await;
                     if !may_wait() {

@@ -255,7 +255,7 @@ impl Delivery<'_> {
         self.outbox.release(
             identifier,
             message,
-            arrival.reply,
+            (delivered.seq, arrival.reply),
             delivered.times > 1,
             &mut self.writer,
         );

@@ -99,6 +99,8 @@ struct Release {
     ack: Box<[u8]>,
     /// The released message, which its consumer may deliver once more.
     message: Option<Key>,
+    /// The sequence of its stored copy, once it was delivered on this connection; otherwise 0.
+    seq: u64,
     /// Whether it was sent on this connection.
     is_sent: bool,
     /// Its place among the session's PUBRELs. Clients may hand a message over at its PUBREL.
@@ -117,6 +119,8 @@ pub(crate) struct Outbox {
     last: u16,
     /// No message leaves until [`Self::resume`].
     is_paused: bool,
+    /// No PUBREL leaves until [`Self::restart`] either, since new deliveries overtake repeated ones.
+    is_returning: bool,
     /// Repeated deliveries that a recall still waits for.
     expected: u32,
 }
@@ -294,12 +298,12 @@ impl Outbox {
         self.tables.as_ref().is_some_and(|tables| tables.releases.contains_key(&identifier))
     }
 
-    /// Sends a PUBREL that its consumer has delivered. It releases `message`.
+    /// Sends a PUBREL that its consumer has delivered from `seq`. It releases `message`.
     pub(crate) fn release(
         &mut self,
         identifier: u16,
         message: Option<Key>,
-        ack: &[u8],
+        (seq, ack): (u64, &[u8]),
         again: bool,
         sink: &mut impl Sink,
     ) {
@@ -310,8 +314,10 @@ impl Outbox {
         let tables = self.tables.get_or_insert_default();
         // PUBRELs are stored in order, so the earlier ones are stored, and their delivery was lost.
         // Those of a returning client are on their way.
-        if let Some(number) = tables.releases.get(&identifier).map(|release| release.number) {
-            if number > tables.last_sent_release + 1 && !(self.is_paused && again) {
+        if !self.is_returning
+            && let Some(number) = tables.releases.get(&identifier).map(|release| release.number)
+        {
+            if number > tables.last_sent_release + 1 {
                 tables.send_releases(number, sink);
             }
             tables.last_sent_release = tables.last_sent_release.max(number);
@@ -322,9 +328,10 @@ impl Outbox {
         }
         let release = tables.release(identifier);
         release.ack = ack.into();
-        let is_first = !std::mem::replace(&mut release.is_sent, true);
+        let is_first = std::mem::replace(&mut release.seq, seq) != seq;
         self.expected = self.expected.saturating_sub((is_first && again).into());
-        if is_first || sink.repeats() {
+        if !self.is_returning && (!std::mem::replace(&mut release.is_sent, true) || sink.repeats())
+        {
             sink.release(identifier);
         }
     }

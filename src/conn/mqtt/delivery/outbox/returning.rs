@@ -13,7 +13,7 @@ const TABLES_SIZE: usize = size_of::<Tables>() + 11 * size_of::<(u64, Entry)>();
 impl Outbox {
     /// Frees the messages at the end of a connection. Their places and identifiers stay.
     pub(crate) fn rewind(&mut self) {
-        (self.is_paused, self.expected, self.followed) = Default::default();
+        (self.is_paused, self.is_returning, self.expected, self.followed) = Default::default();
         let Some(tables) = &mut self.tables else { return };
         (tables.gap, tables.charge) = (None, None);
         let is_fleeting = |entry: &Entry| entry.qos == 0 || matches!(entry.source, Source::Nowhere);
@@ -22,7 +22,11 @@ impl Outbox {
         }
         tables.limit_retained();
         tables.entries.values_mut().for_each(|entry| entry.body = Body::Absent);
-        tables.releases.values_mut().for_each(|release| release.is_sent = false);
+        tables.sort_releases();
+        tables
+            .releases
+            .values_mut()
+            .for_each(|release| (release.is_sent, release.seq) = (false, 0));
         (tables.cursor, tables.barrier, tables.unacked, tables.bytes) = (0, 0, 0, 0);
     }
 
@@ -96,6 +100,18 @@ impl Outbox {
         all
     }
 
+    /// The same for PUBRELs.
+    pub(crate) fn progress_of_releases(&self) -> Progress {
+        let releases = self.tables.iter().flat_map(|tables| tables.releases.values());
+        let present = releases.map(|release| release.seq).filter(|seq| *seq > 0).collect();
+        Progress { present, absent: Vec::new() }
+    }
+
+    /// Holds back all packets of a returning client until [`Self::restart`].
+    pub(crate) fn pause_for_recall(&mut self) {
+        (self.is_paused, self.is_returning) = (true, true);
+    }
+
     /// Sets how many repeated deliveries a recall waits for.
     pub(crate) fn expect(&mut self, count: usize) {
         self.expected = u32::try_from(count).unwrap_or(u32::MAX);
@@ -133,8 +149,9 @@ impl Outbox {
     /// Ends the pause of a returning client. What was sent before goes first, then the rest in the
     /// order of the stream. What has not come is no longer in its stream.
     pub(crate) fn restart(&mut self, sink: &mut impl Sink) {
-        (self.is_paused, self.expected) = (false, 0);
+        (self.is_paused, self.is_returning, self.expected) = (false, false, 0);
         let Some(tables) = &mut self.tables else { return };
+        tables.sort_releases();
         tables.send_releases(u64::MAX, sink);
         for number in tables.numbers(|entry| matches!(entry.body, Body::Absent)) {
             tables.remove(number);
@@ -156,6 +173,15 @@ pub(crate) struct Progress {
 }
 
 impl Tables {
+    /// Puts the PUBRELs that have come into the order of their stream. The others keep their places.
+    fn sort_releases(&mut self) {
+        let mut stored: Vec<_> = self.releases.values_mut().filter(|one| one.seq > 0).collect();
+        let mut numbers: Vec<_> = stored.iter().map(|one| one.number).collect();
+        stored.sort_unstable_by_key(|one| (one.seq, one.number));
+        numbers.sort_unstable();
+        stored.into_iter().zip(numbers).for_each(|(one, number)| one.number = number);
+    }
+
     /// Frees the room that a longer queue has left in the hash tables. Returns the memory that stays.
     fn shrink(&mut self) -> usize {
         self.by_identifier.shrink_to_fit();

@@ -226,12 +226,12 @@ fn a_release_whose_delivery_was_lost_goes_before_later_ones() {
         assert!(outbox.received(*identifier, &mut sink).is_some());
     }
     for at in [0, 3] {
-        outbox.release(identifiers[at], None, b"release", false, &mut sink);
+        outbox.release(identifiers[at], None, (1 + at as u64, b"release"), false, &mut sink);
     }
     // The last one may not be stored yet.
     assert_eq!(sink.releases, identifiers[..4]);
     outbox.completed(identifiers[1], &mut sink);
-    outbox.release(identifiers[1], Some(("c".into(), 2)), b"late", true, &mut sink);
+    outbox.release(identifiers[1], Some(("c".into(), 2)), (2, b"late"), true, &mut sink);
     assert_eq!((sink.releases.len(), sink.acks.last()), (4, Some(&b"late".to_vec())));
 }
 
