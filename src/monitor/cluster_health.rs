@@ -284,8 +284,9 @@ fn check(
                 let state = replica.as_ref().and_then(|replica| state(replica.state()));
                 let own = replica.and_then(|replica| replica.group());
                 // A consumer can be assigned here before its stream is, and then joins with it.
+                let is_opening = is_applying && age_ns < STARTING_NS;
                 let has_begun =
-                    !joins && !own.as_ref().is_some_and(|own| is_starting(own, account));
+                    !joins && !own.as_ref().map_or(is_opening, |own| is_starting(own, account));
                 state
                     .or_else(|| group(own, has_begun && assigned.group.is_replicated()))?
                     .to_owned()
