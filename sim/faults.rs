@@ -281,7 +281,9 @@ impl Injection {
         files.retain(|(path, content)| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_checked = name.ends_with(".blk") || name.starts_with("snap.");
-            !content.is_empty() && (is_checked || name == "index.db" || name == "trust.idx")
+            !content.is_empty()
+                && (is_checked
+                    || ["index.db", "trust.idx", "meta.inf", "meta.sum"].contains(&&*name))
         });
         if !files.is_empty() {
             let (path, content) = sim.pick(&files);

@@ -232,6 +232,19 @@ fn every_flipped_bit_is_harmless_or_noticed() {
 }
 
 #[test]
+fn a_damaged_configuration_evicts_no_entries() {
+    let (group, meta) = (Group::new(false), Path::new(DIR).join("meta.inf"));
+    group.filled(1, 1).stop().unwrap();
+    let sound = group.fs.read_to_string(&meta).unwrap();
+    let damaged = sound.replace("\"max_msgs\":0", "\"max_msgs\":2");
+    assert_ne!(sound, damaged);
+    group.fs.write(&meta, damaged.as_bytes(), 0).unwrap();
+    let mut log = group.open().log;
+    (2..=9).for_each(|index| log.append(&entry(index, 2), NOW).unwrap());
+    assert_eq!(log.state().messages, 9);
+}
+
+#[test]
 fn a_crash_at_any_operation_keeps_votes_and_synced_entries() {
     let run = |group: &Group, done: &mut (u64, u64, u64)| -> Result<(), LogError> {
         let mut log = Log::open(&env(&group.fs), Path::new(DIR), &group.options, NOW)?.log;

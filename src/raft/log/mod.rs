@@ -660,7 +660,18 @@ fn open_entries(
     now_ns: i64,
     findings: &mut Vec<Finding>,
 ) -> Result<Box<FileStore>, LogError> {
-    let opened = FileStore::open(env, dir, store_options(options), now_ns)?;
+    let mut opened = FileStore::open(env, dir, store_options(options), now_ns)?;
+    // Only damage gives a log limits. They have removed nothing yet, or the store would not open.
+    let found = opened.store.config();
+    if found.max_msgs > 0
+        || found.max_bytes > 0
+        || found.max_age.0 > 0
+        || found.max_msgs_per_subject > 0
+    {
+        let sound =
+            StreamConfig { metadata: found.metadata.clone(), ..config(dir, options.storage) };
+        opened.store.update_config(&sound, now_ns)?;
+    }
     findings.extend(opened.fixes.into_iter().map(Finding::Repaired));
     Ok(Box::new(opened.store))
 }

@@ -5,9 +5,11 @@
 //!     meta.inf meta.sum [meta.key]              configuration, its hash, the stream's key
 //!     msgs/<N>.blk [<N>.key]                    blocks of messages and their keys, N from 1
 //!     msgs/index.db [thw.db sched.db]           state, expiries, schedules
+//!     [compacted.idx]                           how far a replica's blocks may be compacted
 //!     [sources.db]                              how far the stream's sources were read
 //!     obs/<consumer>/meta.inf meta.sum [meta.key] o.dat [o.log]
 //!     msgs/<N>.blk.damaged [<N>.key.damaged]    damaged blocks; further ones end in .2 and so on
+//!     next.sum                                  a change of the configuration under way
 //!     converting.key                            a change of key or cipher under way
 //!     __new_msgs__/                             a purge under way: blocks here replace msgs/
 //!     __msgs__/                                 what a purge removes
@@ -30,10 +32,14 @@ pub const CONSUMERS: &str = "obs";
 pub const META: &str = "meta.inf";
 /// The hash of the configuration.
 pub const META_SUM: &str = "meta.sum";
+/// The hash of a stream's next configuration, until it replaces [`META_SUM`].
+pub const NEXT_META_SUM: &str = "next.sum";
 /// The key file for the configuration.
 pub const META_KEY: &str = "meta.key";
 /// A key file under the new key, while a stream's blocks are being converted to that key.
 pub const CONVERTING: &str = "converting.key";
+/// A sequence up to which compaction may have left gaps between the blocks of a replica. It was synced.
+pub const COMPACTED: &str = "compacted.idx";
 /// The state of a stream.
 pub const INDEX: &str = "index.db";
 /// When messages expire; in the folder of blocks.

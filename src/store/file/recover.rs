@@ -31,7 +31,7 @@ use crate::store::schedules::Schedules;
 use crate::store::sources::Sources;
 use crate::wire::subject;
 use std::fmt;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 /// How to read a directory.
@@ -164,6 +164,9 @@ pub struct Recovered {
     /// Sequences and times of messages that the index lists as removed, but that are still in the
     /// blocks without a tombstone. The state excludes them.
     pub removed: Vec<(u64, i64)>,
+    /// Ascending ranges of sequences that are absent between two blocks without a tombstone. Either
+    /// compaction has removed all trace of them, or a power cut has taken the earlier block's end.
+    pub unexplained: Vec<RangeInclusive<u64>>,
     /// Messages that clients cannot parse, by ascending sequence; found only with `verify`. They do
     /// not count as damage, since the files are intact.
     pub malformed: Vec<(u64, Malformed)>,
@@ -331,6 +334,7 @@ impl Recovered {
             index: IndexUse::Absent,
             damage: Vec::new(),
             removed: Vec::new(),
+            unexplained: Vec::new(),
             malformed: Vec::new(),
             set_aside: Vec::new(),
             messages_dir,

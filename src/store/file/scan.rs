@@ -44,6 +44,11 @@ pub(super) struct Scan<'r> {
     newest_tombstone: (u64, i64),
     /// The first sequence of the blocks that were already scanned.
     next_seq: Option<u64>,
+    /// The block that has that sequence, or the lowest of the empty files right before it. It is 0
+    /// if the sequence was skipped, since one record stands for any number of those.
+    next_block: u32,
+    /// Whether there are such files.
+    follows_empty: bool,
     limits: Limits,
     entries: Vec<Entry>,
 }
@@ -189,6 +194,8 @@ impl<'r> Scan<'r> {
             tombstones: SeqSet::new(),
             evicted: 0,
             next_seq: None,
+            next_block: 0,
+            follows_empty: false,
             limits,
             entries: Vec::new(),
             newest_tombstone: (0, 0),
@@ -239,8 +246,18 @@ impl<'r> Scan<'r> {
             self.compare_end(block, &state);
         }
         self.drop_overlap(block, &mut state);
+        let is_adjacent = self.next_block.checked_sub(1) == Some(index);
         if self.entries.is_empty() {
             (state.last_seq, state.last_ns) = newest_tombstone;
+            if is_adjacent && block.records.is_empty() {
+                (self.next_block, self.follows_empty) = (index, true);
+            }
+        } else {
+            if is_adjacent || self.follows_empty {
+                self.check_gap(state.last_seq);
+            }
+            self.next_block = if self.entries[0].is_message { index } else { 0 };
+            self.follows_empty = false;
         }
         self.limits.newest_ns = self.limits.newest_ns.max(state.last_ns);
         if self.next_seq.is_none() && self.ends_within_batch(block) {
@@ -278,6 +295,15 @@ impl<'r> Scan<'r> {
         };
         let hole = unreadable.into_iter().find(|it| it.from >= synced_until && is_unwritten(it))?;
         Some(block::Unreadable { until: block.records.len(), ..hole })
+    }
+
+    /// Notes the sequences between `last_seq` and the next block, unless they are known to be removed.
+    fn check_gap(&mut self, last_seq: u64) {
+        let Some(next) = self.next_seq else { return };
+        // What the index covers was synced.
+        let known = last_seq.max(self.evicted).max(self.index.map_or(0, |it| it.totals.last_seq));
+        let first = (known.saturating_add(1)..next).find(|seq| !self.tombstones.contains(*seq));
+        self.out.unexplained.extend(first.map(|first| first..=next - 1));
     }
 
     fn ends_within_batch(&self, block: &Block<'_>) -> bool {
@@ -438,10 +464,14 @@ impl<'r> Scan<'r> {
     }
 
     /// Adds up the totals of all blocks.
-    pub(super) fn finish(self) {
+    pub(super) fn finish(mut self) {
+        if self.follows_empty {
+            self.check_gap(0);
+        }
         let (out, index) = (self.out, self.index);
         out.blocks.reverse();
         out.removed.reverse();
+        out.unexplained.reverse();
         out.malformed.reverse();
         for damage in &mut out.damage {
             // The damage is at the start of a block, so the lost sequences begin after the previous

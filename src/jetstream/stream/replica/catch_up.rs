@@ -4,7 +4,7 @@
 use super::{Entry, Replica};
 use crate::base::json;
 use crate::jetstream::group::{Group, Owner, ReplicaState, Transition};
-use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::PeerId;
 use crate::store::stream_state::EncodedStreamState;
 use serde::{Deserialize, Serialize};
@@ -134,6 +134,13 @@ impl Replica {
         if !is_complete() && goes_on() {
             group.step_down(None);
         }
+        // No log could fill a hole that a power cut leaves between the fetched messages.
+        let sync_full_blocks = |is_on| {
+            if let Store::File(store) = &mut stream.lock().store {
+                store.sync_full_blocks(is_on);
+            }
+        };
+        sync_full_blocks(true);
         let (began, mut turns) = (clock.now(), 0..);
         while !is_complete() && goes_on() {
             // It is elected if the others lack entries of its log. They can win once they have them.
@@ -167,6 +174,7 @@ impl Replica {
                 }
             }
         }
+        sync_full_blocks(false);
         // No log has these messages, and a move may remove their other copies next.
         let is_saved = is_complete() && self.save().inspect_err(|e| stream.write_failed(e)).is_ok();
         self.lifecycle.apply_for(group, Transition::EndCatchUp);

@@ -245,7 +245,7 @@ impl Replica {
             self.release_readers(stream);
         }
         if !group.is_replicated() {
-            self.check_damage_mark(stream);
+            self.check_holes(stream);
             self.lead(stream, 0);
             return Ok(());
         }
@@ -260,7 +260,7 @@ impl Replica {
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&self.node().ok_or(LogError::NoPeers)?, setup, owner)?;
         self.lifecycle.join(&group);
-        self.check_damage_mark(stream);
+        self.check_holes(stream);
         if !is_new {
             stream.scrub();
             if group.status().is_doubtful && stream.state().last_seq > 0 {

@@ -8,7 +8,7 @@
 use super::{Entry, Replica};
 use crate::jetstream::context::Context;
 use crate::jetstream::group::{Group, Transition};
-use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::file::recover::{Damage, Recovered, Remedy};
 use crate::store::stream::{Filter, StoreError, StoredMessage};
@@ -158,15 +158,47 @@ impl Replica {
         self.assignment.load().group.peers.len() > 1
     }
 
-    /// Checks for the damage mark, before the log is replayed. Blocks.
-    pub(super) fn check_damage_mark(&self, stream: &Arc<Stream>) {
-        let Some(first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else { return };
-        // After a power cut every replica may have holes in what was not synced. Their logs fill
-        // those, also that of a group's only member.
-        let has_rest = |group: &Arc<Group>| {
+    /// Checks for holes in the store, before the log is replayed. Blocks.
+    pub(super) fn check_holes(&self, stream: &Arc<Stream>) {
+        self.check_damage_mark(stream);
+        self.check_unexplained(stream);
+    }
+
+    /// The group, if its logs can supply the store's last messages again. After a power cut every
+    /// replica may have holes in what was not synced, also a group's only member.
+    fn group_for_replay(&self, stream: &Stream) -> Option<Arc<Group>> {
+        self.group().filter(|group| {
             self.has_peers() || logged_seqs(group).pop() >= Some(stream.state().last_seq)
+        })
+    }
+
+    /// Has the log repeat the messages that may be lost between two blocks. If they were deleted, it
+    /// deletes them again. Those of the snapshot were synced, so they are not lost.
+    fn check_unexplained(&self, stream: &Arc<Stream>) -> Option<()> {
+        let gaps = match &mut stream.lock().store {
+            Store::File(store) => store.take_unexplained(),
+            Store::Memory(_) => Vec::new(),
         };
-        let covered = self.group().filter(has_rest).map_or(u64::MAX, |group| {
+        if gaps.is_empty() || self.is_damaged() {
+            return None;
+        }
+        let group = self.group_for_replay(stream)?;
+        let covered = match group.saved_snapshot() {
+            Some(snapshot) => EncodedStreamState::decode(&snapshot.data).ok()?.last_seq,
+            None => logged_seqs(&group).first()? - 1,
+        };
+        let sound = covered.max(gaps.iter().find(|gap| *gap.end() > covered)?.start() - 1);
+        if sound < stream.state().last_seq && stream.rewind(sound) {
+            self.warn(&format!(
+                "messages may be missing after sequence {sound}, the log repeats them"
+            ));
+        }
+        Some(())
+    }
+
+    fn check_damage_mark(&self, stream: &Arc<Stream>) {
+        let Some(first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else { return };
+        let covered = self.group_for_replay(stream).map_or(u64::MAX, |group| {
             match group.saved_snapshot().map(|snapshot| EncodedStreamState::decode(&snapshot.data))
             {
                 Some(Ok(state)) => state.last_seq,

@@ -188,6 +188,9 @@ impl FileStore {
     pub(super) fn new_block(&mut self) -> Result<(), StoreError> {
         let last = (self.totals.last_seq, self.totals.last_ns);
         let mut index = 1;
+        if self.syncs_full_blocks {
+            self.sync_now()?;
+        }
         if let Some(before) = self.blocks.back_mut() {
             index = before.index.checked_add(1).ok_or(StoreError::SequenceMismatch)?;
             before.flush(&mut self.disk)?;

@@ -315,9 +315,12 @@ impl FileStore {
     pub(super) fn write_meta(&self) -> Result<(), StoreError> {
         let info = FileStreamInfo { created: self.created, config: self.config.clone() };
         let meta = self.sealed(info.encode());
+        // The hash comes first, so that a crash between the two files does not look like damage.
+        let (fs, next) = (self.disk.env.fs(), self.dir.join(layout::NEXT_META_SUM));
+        self.replace(&next, KeyedHash::named(&self.config.name).hex(&meta).as_bytes())?;
         self.replace(&self.dir.join(layout::META), &meta)?;
-        let sum = KeyedHash::named(&self.config.name).hex(&meta);
-        self.replace(&self.dir.join(layout::META_SUM), sum.as_bytes())
+        fs.rename(&next, &self.dir.join(layout::META_SUM))?;
+        Ok(fs.sync_dir(&self.dir)?)
     }
 
     fn sealed(&self, content: Vec<u8>) -> Vec<u8> {

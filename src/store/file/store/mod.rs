@@ -9,6 +9,7 @@
 //! | [`limits`] | enforces limits and expires messages |
 //! | [`find`] | finds the next and the last message that match a filter |
 //! | [`freeze`] | holds the messages as they are at one moment, for a snapshot |
+//! | [`holes`] | tells the lost end of a block from deleted messages |
 //! | [`queries`] | counts messages and reports states |
 //! | [`stream_store`] | implements [`crate::store::stream::StreamStore`] |
 //! | [`maintain`] | writes the index, compacts blocks, frees memory |
@@ -52,6 +53,7 @@ mod disk;
 mod find;
 mod folder;
 mod freeze;
+mod holes;
 mod limits;
 mod maintain;
 mod message_block;
@@ -88,6 +90,7 @@ use message_block::MessageBlock;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -127,6 +130,10 @@ pub struct FileStore {
     indexed: bool,
     /// Incremented by every change that invalidates a checkpoint in progress.
     epoch: u64,
+    /// See [`FileStore::take_unexplained`].
+    unexplained: Vec<RangeInclusive<u64>>,
+    /// See [`FileStore::sync_full_blocks`].
+    syncs_full_blocks: bool,
     /// Whether empty blocks are left to [`FileStore::maintain`], and whether it has space to free.
     leaves_spent: bool,
     spent: bool,

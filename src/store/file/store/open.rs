@@ -5,6 +5,7 @@ use super::super::build::{self, BuildError, Builder, Place};
 use super::super::convert::{self, ConvertError, Converted, Converter};
 use super::super::crypt::KeyRing;
 use super::super::files::{self, FileError};
+use super::super::hash::KeyedHash;
 use super::super::layout;
 use super::super::record::{Kind, Record};
 use super::super::recover::{self, IndexUse, RecoverError, Recovered};
@@ -83,9 +84,9 @@ impl From<FileError> for OpenError {
 }
 
 /// Refuses a configuration that belongs to another stream. Also refuses an unencrypted one that
-/// does not match its checksum if its limits would remove messages, because it may be damaged. A
-/// crash between writing the two files leaves such a mismatch, so a configuration that removes
-/// nothing is accepted. Upstream refuses every mismatch.
+/// does not match its checksum if its limits would remove messages, because it may be damaged.
+/// Upstream's crash between writing the two files leaves such a mismatch, so a configuration that
+/// removes nothing is accepted. Upstream refuses every mismatch.
 fn check_config(
     fs: &dyn Fs,
     dir: &Path,
@@ -104,7 +105,12 @@ fn check_config(
     if meta.sum_matches || meta.key.is_some() {
         return Ok(());
     }
-    let found = recover::stream(fs, dir, recover::Options { keys, ..Default::default() })?;
+    let next_sum = files::read_if_there(fs, &dir.join(layout::NEXT_META_SUM))?;
+    if next_sum == Some(KeyedHash::named(&name).hex(&meta.content).into_bytes()) {
+        return Ok(());
+    }
+    // A usual recovery would apply the limits in question.
+    let found = recover::salvage(fs, dir, &name, keys)?;
     if limits::removes(&config, &found.totals, &found.subjects, now_ns) {
         return Err(OpenError::Limits(path));
     }
@@ -197,8 +203,9 @@ impl FileStore {
         }
         let mut place = Place { fs: env.fs(), dir, keys, entropy: &mut entropy };
         let repaired = repair::repair(&mut place, false, Some(now_ns), on_damage)?;
-        let Recovered { info, totals, blocks, subjects, index, messages_dir, key, .. } =
-            repaired.stream;
+        let Recovered {
+            info, totals, blocks, subjects, index, messages_dir, key, unexplained, ..
+        } = repaired.stream;
         let config = info.config;
         // An operator may have removed the folder, so that the replica fetches all messages again.
         if blocks.is_empty() && env.fs().metadata(&messages_dir).is_err() {
@@ -231,6 +238,8 @@ impl FileStore {
             deferred: None,
             indexed: true,
             epoch: 0,
+            unexplained,
+            syncs_full_blocks: false,
             leaves_spent: false,
             spent: false,
             removed_bytes: 0,

@@ -177,6 +177,7 @@ impl FileStore {
         let needed = self.needed_tombstones(at)?;
         self.drop_index()?;
         self.keep_sources(at)?;
+        self.explain_gaps(at)?;
         // The file may be the only place that holds the block's last sequences.
         self.secure_last_seq(at)?;
         let last_seq = self.totals.last_seq;

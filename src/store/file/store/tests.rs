@@ -332,6 +332,8 @@ fn a_configuration_that_may_be_damaged_removes_nothing() {
     ] {
         change(from, to);
         assert!(matches!(open().err(), Some(OpenError::Limits(_))), "{to}");
+        fs.remove_file(&dir.join("msgs/index.db")).unwrap();
+        assert!(matches!(open().err(), Some(OpenError::Limits(_))), "{to} after a kill");
         fs.write(&meta, sound.as_bytes(), 0).unwrap();
         let mut store = open().unwrap().store;
         assert_eq!(store.state().messages, 5, "{to}");
@@ -434,5 +436,20 @@ fn a_mirror_ends_before_a_sector_that_was_never_written() {
         let opened = FileStore::open(&files.env, &files.store.dir, Options::default(), NOW_NS);
         assert_eq!(opened.unwrap().store.last_seq(), last_seq);
         assert_eq!(fs.read(&path.with_extension("blk.damaged")).unwrap(), block);
+    }
+}
+
+#[test]
+fn a_replica_explains_the_gaps_of_its_compaction() {
+    for num_replicas in [1, 3] {
+        let config = StreamConfig { num_replicas, ..files().store.config.clone() };
+        let mut files = Files::new(&config, None);
+        files.put(100);
+        (1..=100).filter(|seq| seq % 7 > 0).for_each(|seq| _ = files.store.remove(seq).unwrap());
+        files.put(20);
+        files.store.maintain().unwrap();
+        files.store.flush().unwrap();
+        let opened = FileStore::open(&files.env, &files.store.dir, files.options, NOW_NS);
+        assert_eq!(opened.unwrap().store.take_unexplained().is_empty(), num_replicas == 3);
     }
 }
