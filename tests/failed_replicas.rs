@@ -476,6 +476,10 @@ fn a_confirmed_stream_takes_messages_at_once() {
 fn servers_stay_healthy_while_a_stream_is_created_and_deleted() {
     with_uneven_cluster(async |cluster| {
         tokio::join!(cluster.create(3), cluster.stays_healthy());
+        tokio::join!(
+            cluster.ask("$JS.API.CONSUMER.CREATE.S.C", consumer("C")),
+            cluster.stays_healthy()
+        );
         let (deleted, ()) =
             tokio::join!(cluster.request("$JS.API.STREAM.DELETE.S", ""), cluster.stays_healthy());
         assert!(deleted.unwrap().contains("success"));
@@ -633,4 +637,50 @@ fn a_server_with_an_empty_disk_abstains_only_after_its_start() {
         cluster.world.sleep(SETTLE / 2).await;
         assert_eq!(cluster.publish().await, Some(2));
     });
+}
+
+#[test]
+fn a_deleted_restore_leaves_its_successor_alone() {
+    with_cluster(async |cluster| {
+        let config = json!({"name": "S", "num_replicas": 3});
+        let requests = [
+            ("RESTORE", json!({"config": config}).to_string()),
+            ("DELETE", String::new()),
+            ("CREATE", config.to_string()),
+        ]
+        .map(|(verb, body)| format!("PUB $JS.API.STREAM.{verb}.S r {}\r\n{body}\r\n", body.len()));
+        for at in [0, 1, 2].repeat(3) {
+            let text = format!("CONNECT {{}}\r\nSUB r 1\r\n{}", requests.concat());
+            let is_created = cluster.exchange(at, 4222, &text).await.contains("did_create");
+            assert!(!is_created || cluster.publish().await == Some(1));
+            cluster.request("$JS.API.STREAM.DELETE.S", "").await;
+        }
+        for (process, _) in &cluster.servers {
+            let files = process.host().disk().files();
+            assert!(files.iter().all(|(path, _)| !path.to_string_lossy().contains("set_aside")));
+        }
+    });
+}
+
+#[test]
+fn the_log_restores_the_end_that_a_block_has_lost() {
+    let block = Path::new("/data/jetstream/$G/streams/S/msgs/1.blk");
+    // Each record has 10,000 bytes, so a block has three.
+    for len in [20_000, 0] {
+        with_cluster(async move |cluster| {
+            let config = json!({"name": "S", "num_replicas": 3, "max_bytes": 100_000});
+            cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
+            let message = format!("PUB S 9969\r\n{}\r\n", "x".repeat(9969));
+            let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+            socket.write_all(message.repeat(5).as_bytes()).await.unwrap();
+            cluster.world.sleep(1500 * MILLI).await;
+            let (process, host) = (&cluster.servers[1].0, cluster.servers[1].0.host());
+            let disk = host.disk().kill();
+            process.die(Death::PowerCut);
+            disk.truncate(block, len).unwrap();
+            host.replace_disk(disk);
+            cluster.restart(1).await;
+            assert_eq!(cluster.stream(1).state().messages, 5, "{len}");
+        });
+    }
 }

@@ -1,12 +1,11 @@
-//! A restore that ends after its stream was replaced leaves the successor's files alone.
+//! A restore that ends after its stream was replaced or updated leaves that change alone.
 
 use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
 use nats_server::store::archive::{Entry, Writer};
 use nats_server::wire::s2;
 use serde_json::{Value, json};
 
-/// An archive whose messages take a while to move into memory.
-fn archive() -> Vec<u8> {
+fn archive(messages: u64) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new());
     let mut add = |name: &str, sequence: u64| {
         let entry = Entry { name: name.into(), sequence, payload_size: 2, ..Entry::default() };
@@ -14,7 +13,7 @@ fn archive() -> Vec<u8> {
         writer.write(b"{}").unwrap();
     };
     add("state.json", 0);
-    (1..=60_000).for_each(|sequence| add("S", sequence));
+    (1..=messages).for_each(|sequence| add("S", sequence));
     writer.entry(&Entry::default()).unwrap();
     let mut packed = Vec::new();
     s2::encode(&writer.finish().unwrap(), &mut packed);
@@ -25,7 +24,8 @@ fn archive() -> Vec<u8> {
 fn a_stream_that_replaces_a_restore_keeps_its_folder() {
     let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
     let (mut a, mut restorer) = (servers[0].client("a"), servers[0].client("a"));
-    let archive = archive();
+    // So many messages take a while to move into memory.
+    let archive = archive(60_000);
     for name in ["S0", "S1", "S2", "S3"] {
         let folder = |server: &Server| server.store().join("jetstream/A/streams").join(name);
         let has_folder = || servers.iter().any(|server| folder(server).exists());
@@ -53,4 +53,22 @@ fn a_stream_that_replaces_a_restore_keeps_its_folder() {
     for server in &servers {
         assert!(!server.log().contains("critical write error"), "{}", server.log());
     }
+}
+
+#[test]
+fn the_end_of_a_restore_does_not_undo_an_update() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut a = servers[0].client("a");
+    let config = |max_bytes: u64| json!({"name": "S", "max_bytes": max_bytes});
+    let begun = a.api_ok("STREAM.RESTORE.S", &json!({"config": config(50 << 20)}));
+    let to = begun["deliver_subject"].as_str().unwrap();
+    a.request(to, "", archive(1));
+    eventually("the archive is unpacked", || {
+        servers.iter().any(|server| server.get("/jsz")["streams"] == 1).then_some(())
+    });
+    a.api_ok("STREAM.UPDATE.S", &config(1000));
+    a.request(to, "", "");
+    // This comes after the restore's last change in the cluster's log.
+    a.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": {}}));
+    assert_eq!(a.api_ok("STREAM.INFO.S", &Value::Null)["config"]["max_bytes"], 1000);
 }

@@ -181,8 +181,12 @@ impl Assets {
             .stream(account_name, &done.config.name)
             .filter(|now| now.created == done.created);
         match (restored, own) {
-            (Some(stream), Some(_)) => {
+            (Some(stream), Some(own)) => {
+                // What clients have changed meanwhile stays.
+                let done =
+                    if own.restore.is_some() { done } else { Arc::new(own.without_request()) };
                 let mut changes = self.assign_consumers(&done, &stream);
+                changes.retain(|change| self.restore_awaits(account, change));
                 changes.insert(0, Change::StreamUpdate(done));
                 changes
             }

@@ -129,14 +129,18 @@ impl Cluster {
             let before = {
                 let mut meta = self.node.meta.lock();
                 change.mark_growth(&meta.table);
-                let before = Previous::new(&meta.table, &change);
-                Arc::make_mut(&mut meta.table).apply(&change);
                 if let Some(proposed) = &mut meta.proposed
                     && !proposed.own.remove(index)
+                    && !proposed.table.is_overtaken(&change)
                 {
                     proposed.table.apply(&change);
                     is_forwarded = true;
                 }
+                if meta.table.is_overtaken(&change) {
+                    continue;
+                }
+                let before = Previous::new(&meta.table, &change);
+                Arc::make_mut(&mut meta.table).apply(&change);
                 if let Change::StreamGone(gone) = &change {
                     meta.note_deleted(gone);
                 }

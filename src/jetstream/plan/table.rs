@@ -223,6 +223,20 @@ impl Table {
         }
     }
 
+    /// Whether a client's request has overtaken this change, which a server has forwarded. It must
+    /// be skipped: it would hit another stream of the name, or reserve storage without a check.
+    pub fn is_overtaken(&self, change: &Change) -> bool {
+        let (Change::StreamUpdate(one) | Change::StreamGone(one)) = change else { return false };
+        // A deletion by upstream's meta leader has only a part of the identity.
+        let is_forwarded = one.subject.is_empty() && !one.sync.is_empty();
+        let (account, name) = change.place();
+        self.get(account, name).filter(|_| is_forwarded).is_some_and(|now| {
+            let reserves_more = one.config.max_bytes > now.stream.config.max_bytes.max(0);
+            !now.stream.identity().is_same(&one.identity())
+                || reserves_more && matches!(change, Change::StreamUpdate(_))
+        })
+    }
+
     /// Applies a change. Updating a stream keeps its consumers.
     pub fn apply(&mut self, change: &Change) {
         let (account, name) = change.place();
