@@ -13,7 +13,7 @@ impl Vacant for VecDeque<u64> {
     const VACANT: &'static Self = &Self::new();
 }
 
-impl Vacant for Vec<Box<[u8]>> {
+impl<T: 'static> Vacant for Vec<T> {
     const VACANT: &'static Self = &Self::new();
 }
 

@@ -159,6 +159,10 @@ pub const HUB_URLS_MAX: usize = 1024;
 pub const LOG_LINES_OF_ACCOUNT: (u32, Duration) = (10_000, Duration::from_millis(100));
 /// The same for the notices, warnings and errors of one place in the code.
 pub const LOG_LINES_OF_PLACE: (u32, Duration) = (200_000, Duration::from_millis(10));
+/// Longest notice, warning or error in the log, bytes.
+pub const LOG_LINE_MAX: usize = 16 * 1024;
+/// Longest name of a client's program or user in such a line, bytes.
+pub const LOG_NAME_MAX: usize = 1024;
 /// Most requests from other servers whose latency one account measures at a time.
 pub const MEASURED_REQUESTS: usize = 10_000;
 /// Longest reply subject of such a request, bytes. Those that servers make have about 50.
@@ -299,7 +303,7 @@ pub const MAX_SOURCING_CONSUMERS: usize = 1024;
 pub const MAX_WAITING_PULLS: usize = 64 * 1024;
 /// The reason of a `+TERM` is cut to this many bytes.
 pub const TERM_REASON_MAX: usize = 64 << 10;
-/// Bytes of a stream's purges, or of a consumer's answers to acks, that may wait for a commit.
+/// Bytes of a stream's purges and deletions, or of a consumer's answers to acks, that may wait for a commit.
 pub const UNCOMMITTED_MAX: usize = 64 << 20;
 /// Filters of a consumer's limits per key. Each message is compared with them in turn.
 pub const MAX_KEY_FILTERS: usize = 64;
@@ -351,6 +355,16 @@ pub const PENDING_COST: usize = 64;
 pub const FREE_PENDING: usize = 1024;
 /// Like [`RESERVED_SUBJECT_BYTES`], for an account's Raft logs in memory and cached entries.
 pub const RESERVED_LOG_BYTES: usize = 64 << 20;
+/// The same for the reply subjects of its waiting pulls and acks.
+pub const RESERVED_REPLY_BYTES: usize = 64 << 20;
+/// What such a pull or ack counts besides its subject, bytes.
+pub const REPLY_COST: usize = 512;
+/// So many pulls or acks of each consumer do not count; the default of `max_waiting`.
+pub const FREE_REPLIES: usize = 512;
+/// The longest reply subject of those, bytes.
+pub const FREE_REPLY_LEN: usize = 256;
+/// The longest reply subject of a fast batch that a stream's next leader resumes, bytes.
+pub const RESUMED_REPLY_MAX: usize = 1024;
 /// Beyond that, each group keeps this many bytes of either.
 pub const SHORT_LOG_BYTES: usize = 512 << 10;
 
@@ -387,6 +401,8 @@ pub const MQTT_CLIENT_ID_MAX: usize = 1024;
 /// Longest name from a client or a record that MQTT puts into a request or a header: that of a
 /// stream, a consumer or a user, bytes.
 pub const MQTT_NAME_MAX: usize = 255;
+/// Longest ack subject that an MQTT session keeps, bytes, without the consumer's name.
+pub const MQTT_ACK_MAX: usize = 512;
 /// Most topic filters in one MQTT SUBSCRIBE or UNSUBSCRIBE.
 pub const MQTT_FILTERS_MAX: usize = 16 * 1024;
 /// Most bytes of all topic filters of an MQTT session. Each change writes them all again.

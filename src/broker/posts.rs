@@ -238,6 +238,8 @@ impl Posts {
             return;
         }
         if let Err(why) = self.check(post) {
+            // The caller's loop may go on for long.
+            crate::base::long_step::count(1);
             self.dropped = Some((post.account.clone(), why));
             return;
         }

@@ -22,6 +22,7 @@ pub(crate) use budget::Budget;
 pub use capture::Captured;
 
 use crate::base::Env;
+use crate::base::limits::LOG_LINE_MAX;
 use crate::base::zone::Zone;
 use arc_swap::ArcSwap;
 use budget::Places;
@@ -374,12 +375,15 @@ impl Logger {
     /// Writes a line, unless the place that it comes from has used up its [`budget`].
     #[track_caller]
     fn write_within_budget(&self, level: Level, text: Arguments<'_>) {
-        match self.0.places.charge(Location::caller(), self.0.env.clock().now()) {
-            None => {}
-            Some(0) => self.write(level, text),
-            Some(left_out) => {
-                self.write(level, format_args!("{text} ({left_out} such lines were left out)"));
+        if let Some(left_out) = self.0.places.charge(Location::caller(), self.0.env.clock().now()) {
+            let mut line = Escaped(text).to_string();
+            if line.len() > LOG_LINE_MAX {
+                line.replace_range(line.floor_char_boundary(LOG_LINE_MAX).., "...");
             }
+            if left_out > 0 {
+                line += &format!(" ({left_out} such lines were left out)");
+            }
+            self.push(level, format_args!("{line}"));
         }
     }
 

@@ -90,7 +90,7 @@ struct Traffic {
 impl Observer for System {
     fn connected(&self, client: &Client) {
         let subject = format!("$SYS.ACCOUNT.{}.CONNECT", client.account().name);
-        if self.is_wanted(&subject) {
+        if self.admits_event(&subject) {
             // As upstream, omit the round trip time, which is only an estimate so far.
             let client = ClientInfo { rtt: Default::default(), ..self.named(&client.snapshot()) };
             self.tell(&subject, "client_connect", &Connect { client });
@@ -99,7 +99,7 @@ impl Observer for System {
 
     fn refused(&self, client: &Client, reason: CloseReason) {
         let subject = format!("$SYS.SERVER.{}.CLIENT.AUTH.ERR", self.ctx.info.load().server_id);
-        if self.is_wanted(&subject) {
+        if self.admits_event(&subject) {
             let last = Snapshot { stop_ns: Some(self.now_ns()), ..client.snapshot() };
             let mut event = self.disconnect(&last, reason.as_str());
             // Unlike a client, a leaf node is in no account until it has logged in.
@@ -112,7 +112,7 @@ impl Observer for System {
 
     fn refused_server(&self, server: ClientInfo, activity: &Activity) {
         let subject = self.own_subject("CLIENT.AUTH.ERR");
-        if self.is_wanted(&subject) {
+        if self.admits_event(&subject) {
             let event = Disconnect {
                 client: ClientInfo { stop: Some(Time::from_unix_ns(self.now_ns())), ..server },
                 sent: Traffic { msgs: activity.in_msgs, bytes: activity.in_bytes },
@@ -139,13 +139,13 @@ impl Observer for System {
 
     fn not_good(&self, invalid: &Invalid, kind: &'static str, reason: &'static str) {
         let subject = self.own_subject("OCSP.PEER.LINK.INVALID");
-        if self.is_wanted(&subject) {
+        if self.admits_event(&subject) {
             let (link, peer) = (CertInfo::of(&invalid.link), CertInfo::of(&invalid.peer));
             let event = LinkInvalid { link, peer, reason: invalid.reason.clone() };
             self.tell(&subject, "ocsp_peer_link_invalid", &event);
         }
         let subject = self.own_subject("OCSP.PEER.CONN.REJECT");
-        if self.is_wanted(&subject) {
+        if self.admits_event(&subject) {
             let event = PeerReject { kind, peer: CertInfo::of(&invalid.peer), reason };
             self.tell(&subject, "ocsp_peer_reject", &event);
         }
@@ -153,7 +153,7 @@ impl Observer for System {
 
     fn ended(&self, last: &Snapshot) {
         let subject = format!("$SYS.ACCOUNT.{}.DISCONNECT", last.account);
-        if let Some(reason) = last.reason.filter(|_| self.is_wanted(&subject)) {
+        if let Some(reason) = last.reason.filter(|_| self.admits_event(&subject)) {
             self.tell(&subject, "client_disconnect", &self.disconnect(last, reason.as_str()));
         }
     }
@@ -161,7 +161,7 @@ impl Observer for System {
     fn joined(&self, leaf: ClientInfo) {
         self.tell_leaf_account(&leaf.account);
         let subject = format!("$SYS.ACCOUNT.{}.CONNECT", leaf.account);
-        if self.is_wanted(&subject) {
+        if self.admits_event(&subject) {
             let client = ClientInfo {
                 name_tag: self.name_tag(&leaf.account),
                 rtt: Default::default(),
@@ -173,7 +173,10 @@ impl Observer for System {
 
     fn counted(&self, account: &Arc<Account>) {
         self.meet(account);
-        self.tell_connections(account);
+        // The counts are repeated periodically.
+        if !self.is_congested() {
+            self.tell_connections(account);
+        }
     }
 
     fn backlog(&self) -> Option<OwnedNotified> {
@@ -219,6 +222,21 @@ impl System {
             received: Traffic { msgs: snapshot.out_msgs, bytes: snapshot.out_bytes },
             reason: reason.to_owned(),
         }
+    }
+
+    /// Whether to publish an event that a connection has caused. No publisher waits for these, so
+    /// they would close a slow route or gateway.
+    fn admits_event(&self, subject: &str) -> bool {
+        self.is_wanted(subject) && !self.is_congested()
+    }
+
+    fn is_congested(&self) -> bool {
+        let is_congested = self.account.backlogged_link().is_some_and(|link| link.is_congested());
+        if is_congested && self.account.may_log(&self.ctx.hub) {
+            let log = &self.ctx.hub.log;
+            log.warn(format_args!("Dropped a connection's event: a route or gateway is too slow"));
+        }
+        is_congested
     }
 
     /// Whether anybody subscribes to an event, also through an import.

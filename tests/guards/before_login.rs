@@ -291,3 +291,13 @@ fn a_leaf_node_remembers_only_the_first_servers_that_its_hub_advertises() {
         });
     }
 }
+
+#[test]
+fn a_long_user_name_makes_no_long_log_line() {
+    let mut server =
+        Server::start("max_control_line: 64KB, authorization { user: a, password: a }");
+    refused(server.port, format!("CONNECT {{\"user\":\"{}\"}}\r\n", "u".repeat(50_000)).as_bytes());
+    server.stop();
+    let log = server.log();
+    assert!(log.contains("uuu") && log.lines().all(|line| line.len() < 20_000));
+}

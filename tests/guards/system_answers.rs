@@ -119,3 +119,26 @@ fn accounts_are_answered_side_by_side_and_each_in_order() {
         (server.get("/ipqueuesz")["System recvQ"]["in_progress"] == 2).then_some(())
     });
 }
+
+#[test]
+fn events_of_connections_do_not_close_a_slow_route() {
+    let servers = cluster(2, &format!("{ACCOUNTS}\nmax_control_line: 1MB, write_deadline: 10m"));
+    let mut system = servers[1].client("sys");
+    let events = system.subscribe("$SYS.ACCOUNT.A.CONNECT");
+    let mut a = eventually("the interest has arrived", || {
+        let a = servers[0].client("a");
+        (!system.drain(events).is_empty()).then_some(a)
+    });
+    servers[1].signal(Signal::STOP);
+    a.send(format!("CONNECT {{\"name\":\"{}\"}}\r\n", "x".repeat(1_000_000)));
+    for _ in 0..320 {
+        a.send("CONNECT {}\r\n");
+        a.flush();
+    }
+    eventually("events are dropped", || {
+        servers[0].log().contains("Dropped a connection's event").then_some(())
+    });
+    for route in servers[0].get("/routez")["routes"].as_array().unwrap() {
+        assert!(route["pending_size"].as_u64().unwrap() < 270 << 20, "{route}");
+    }
+}

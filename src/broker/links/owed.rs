@@ -123,7 +123,7 @@ impl State {
 
     /// Forgets a quarter of the table: the oldest requests of the accounts that have the most.
     #[cold]
-    fn make_room(&mut self) {
+    fn make_room(&mut self, forgotten: &mut Vec<Owed>) {
         let entry = |(token, owed): (&Token, &Owed)| {
             (owed.requester.as_ptr().addr(), Reverse(owed.since.0), *token, owed.bytes())
         };
@@ -142,7 +142,7 @@ impl State {
         while self.bytes > PENDING_RESPONSES_BYTES / 4 * 3
             && let Some((_, token)) = ranked.pop()
         {
-            self.remove(token);
+            forgotten.extend(self.remove(token));
         }
     }
 }
@@ -151,6 +151,8 @@ impl State {
 pub(super) struct Pending<'a> {
     debts: &'a Debts,
     state: Guard<'a, State>,
+    /// Dropped after the guard, since a measured request takes another lock then.
+    forgotten: Vec<Owed>,
     /// Set if a new response is due before the timer runs.
     sweep: Option<SweepTimer>,
     /// Whether requests were forgotten to make room.
@@ -169,7 +171,7 @@ impl Pending<'_> {
             self.sweep = Some(SweepTimer { at: due, replaced });
         }
         if state.bytes > PENDING_RESPONSES_BYTES {
-            state.make_room();
+            state.make_room(&mut self.forgotten);
             self.overflowed = true;
         }
         state.bytes += owed.bytes();
@@ -250,7 +252,13 @@ impl Debts {
     }
 
     pub(super) fn lock(&self) -> Pending<'_> {
-        Pending { debts: self, state: self.state.lock(), sweep: None, overflowed: false }
+        Pending {
+            debts: self,
+            state: self.state.lock(),
+            forgotten: Vec::new(),
+            sweep: None,
+            overflowed: false,
+        }
     }
 
     pub(super) fn get(&self, reply: &[u8]) -> Option<Owed> {

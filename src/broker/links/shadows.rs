@@ -123,6 +123,11 @@ impl Shadows {
                 self.budget.used.fetch_sub(shadow.bytes(), Ordering::Relaxed);
                 counted.announce(&shadow, false);
             }
+            // The budget does not count empty slots.
+            let len = counted.shadows.len();
+            if 4 * (len + 2) < counted.shadows.capacity() {
+                counted.shadows.shrink_to(2 * len);
+            }
         } else if !counted.shadows.contains_key(&address) {
             if let Some(account) = exhausted {
                 drop(counted);

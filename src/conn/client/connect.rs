@@ -69,7 +69,7 @@ impl Session {
         if !first {
             // Many of them may have arrived at once, and each may check signatures.
             tokio::task::yield_now().await;
-            // Each causes several events, which are never dropped.
+            // Each causes several events, which must not pile up.
             let backlog = || client.ctx.observer()?.backlog().map(Box::pin);
             while let Some(sent) = backlog() {
                 sent.await;

@@ -468,12 +468,15 @@ fn label_suffix(said: &Connect, account: &str, user: Option<&str>) -> String {
         .filter(|s| !s.is_empty())
         .collect::<Vec<_>>()
         .join(":");
+    let quoted = |name: &str| {
+        quote(&name.as_bytes()[..name.floor_char_boundary(crate::base::limits::LOG_NAME_MAX)])
+    };
     let mut suffix = String::new();
     if !program.is_empty() {
-        suffix.push_str(&format!(" - {}", quote(program.as_bytes())));
+        suffix.push_str(&format!(" - {}", quoted(&program)));
     }
     if let Some(user) = user {
-        suffix.push_str(&format!(" - {}", quote(format!("{account}/{user}").as_bytes())));
+        suffix.push_str(&format!(" - {}", quoted(&format!("{account}/{user}"))));
     }
     suffix
 }

@@ -1,7 +1,7 @@
 //! Streams, subjects and headers that upstream uses too, so that a store can move between both
 //! servers.
 
-use crate::base::limits::{MAX_CONTROL_LINE, MQTT_NAME_MAX};
+use crate::base::limits::{MQTT_ACK_MAX, MQTT_NAME_MAX};
 use crate::model::short_hash;
 use crate::wire::mqtt::Qos;
 use crate::wire::{headers, subject};
@@ -197,7 +197,7 @@ impl Delivered {
     /// `$JS.ACK` there may be a domain and an account. `None` unless it is the ack subject of this
     /// consumer, since the server publishes there with its own rights.
     pub(super) fn read(reply: &[u8], stream: &str, consumer: &str) -> Option<Self> {
-        if reply.len() > MAX_CONTROL_LINE {
+        if reply.len() > MQTT_ACK_MAX + consumer.len() {
             return None;
         }
         let tokens: SmallVec<[&[u8]; 10]> =

@@ -92,7 +92,7 @@ fn parse(payload: &[u8], subject: Option<&[u8]>) -> Result<GetRequest, &'static 
             || request.up_to_seq != 0
             || request.up_to_time.is_some();
         request.last_by_subj = String::from_utf8_lossy(subject).into_owned();
-        return if more { Err(BAD) } else { Ok(request) };
+        return if more || request.is_too_large() { Err(BAD) } else { Ok(request) };
     }
     let request = if payload.is_empty() { Err(EMPTY) } else { read() }?;
     let multi = !request.multi_last.is_empty();

@@ -11,6 +11,7 @@ use crate::model::Time;
 use crate::store::stream::{Filter, StoreError, StoredMessage};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiStreamPurgeRequest")]
@@ -54,14 +55,7 @@ pub(super) fn purge(call: &Call<'_>) -> Answer {
             reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
             request: Some(replica::PurgeRequest { seq, filter, keep }),
         };
-        let entry = purge.encode();
-        let status = stream.group().map(|group| group.status());
-        let waiting = status.map_or(0, |status| status.last.1.saturating_sub(status.applied));
-        if (waiting as usize).saturating_mul(entry.len()) > crate::base::limits::UNCOMMITTED_MAX {
-            return Err(errors::STREAM_TOO_MANY_REQUESTS);
-        }
-        stream.propose(&entry);
-        return call.answer_later();
+        return propose(call, &stream, &purge.encode());
     }
     let purge = async move {
         stream.purge(Filter::of(request.filter.as_bytes()), request.seq, request.keep).await
@@ -70,6 +64,17 @@ pub(super) fn purge(call: &Call<'_>) -> Answer {
         let purged = purged.map_err(errors::stream_general_error)?;
         Ok(json::compact(&Purged { success: true, purged }))
     })
+}
+
+/// Proposes the entry of a request to the stream's group, unless too much waits there.
+fn propose(call: &Call<'_>, stream: &Arc<Stream>, entry: &[u8]) -> Answer {
+    let status = stream.group().map(|group| group.status());
+    let waiting = status.map_or(0, |status| status.last.1.saturating_sub(status.applied));
+    if (waiting as usize).saturating_mul(entry.len()) > crate::base::limits::UNCOMMITTED_MAX {
+        return Err(errors::STREAM_TOO_MANY_REQUESTS);
+    }
+    stream.propose(entry);
+    call.answer_later()
 }
 
 #[derive(Default, Deserialize)]
@@ -99,8 +104,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
             subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
             reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
         };
-        stream.propose(&delete.encode());
-        return call.answer_later();
+        return propose(call, &stream, &delete.encode());
     }
     // As upstream, failures after this point do not count as API errors.
     call.skips_error_count.set(true);

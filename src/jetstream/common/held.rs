@@ -22,6 +22,8 @@ pub struct HeldMemory {
     pub subjects: Arc<Tally>,
     /// Pending messages of the consumers that this server leads.
     pub pending: Arc<Tally>,
+    /// Reply subjects of pulls and acks that wait.
+    pub replies: Arc<Tally>,
     /// Raft logs in memory, and cached entries.
     pub logs: Arc<Tally>,
     /// What the messages in flight will add to streams in files.

@@ -8,6 +8,7 @@
 //! | [`errors`] | the errors of the API |
 //! | [`events`] | advisories under `$JS.EVENT.` |
 //! | [`held`] | memory that accounts hold outside their streams |
+//! | [`kept_reply`] | reply subjects that wait for their answer |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
 //! | [`metadata`] | what servers write into the metadata of streams and consumers |
 //! | [`questions`] | other servers' questions about streams and consumers |
@@ -25,6 +26,7 @@ pub mod deadlines;
 pub mod errors;
 pub mod events;
 pub mod held;
+pub mod kept_reply;
 pub mod latencies;
 pub mod lines;
 pub mod metadata;

@@ -7,6 +7,7 @@ use crate::base::limits::{MAX_WAITING_PULLS, TERM_REASON_MAX};
 use crate::broker::account::Account;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Posts, Subscription};
+use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::common::request::Request;
 use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::stream::{JsAccount, Stream};
@@ -95,7 +96,7 @@ pub fn next(account: &Arc<JsAccount>, names: &[u8], request: &Request, posts: &m
     }
     let asked = {
         let mut state = consumer.state.lock();
-        consumer.pull(&mut state, &account.account, &request.reply, &request.payload, posts)
+        consumer.pull(&mut state, account, &request.reply, &request.payload, posts)
     };
     if asked {
         posts.later(consumer);
@@ -107,7 +108,7 @@ impl Consumer {
     fn pull(
         &self,
         state: &mut State,
-        account: &Arc<Account>,
+        account: &JsAccount,
         reply: &[u8],
         payload: &[u8],
         posts: &mut Posts,
@@ -125,15 +126,13 @@ impl Consumer {
         }
         let config = state.core.config();
         let pushes = !config.deliver_subject.is_empty();
-        let request = match pushes {
-            true => Err("409 Consumer is push based".to_owned()),
-            false => Pull::parse(reply, payload, config, self.now()),
-        };
+        let kept = KeptReply::new(account, reply, state.requests.len() + state.core.num_waiting());
         // Requests may come faster than turns take them.
-        let request = request.and_then(|request| match state.requests.len() < MAX_WAITING_PULLS {
-            true => Ok(request),
-            false => Err("409 Exceeded MaxWaiting".to_owned()),
-        });
+        let request = match kept.filter(|_| state.requests.len() < MAX_WAITING_PULLS) {
+            _ if pushes => Err("409 Consumer is push based".to_owned()),
+            Some(reply) => Pull::parse(reply, payload, config, self.now()),
+            None => Err("409 Exceeded MaxWaiting".to_owned()),
+        };
         match request {
             Ok(request) => {
                 state.requests.push(request);
@@ -141,8 +140,10 @@ impl Consumer {
             }
             Err(text) => {
                 let headers = format!("NATS/1.0 {text}\r\n\r\n");
-                posts
-                    .post_unmapped(&Post { headers: headers.as_bytes(), ..answer(account, reply) });
+                posts.post_unmapped(&Post {
+                    headers: headers.as_bytes(),
+                    ..answer(&self.account, reply)
+                });
                 false
             }
         }
@@ -182,7 +183,7 @@ pub fn acknowledge(
         });
         match found {
             Some((stream, consumer)) => {
-                consumer.acknowledged(&stream, &account.account, arrivals, numbers_at, posts);
+                consumer.acknowledged(&stream, account, arrivals, numbers_at, posts);
             }
             None => {
                 for arrival in arrivals {
@@ -197,7 +198,7 @@ impl Consumer {
     fn acknowledged(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
-        account: &Arc<Account>,
+        account: &JsAccount,
         arrivals: &[Arrival<'_>],
         numbers_at: usize,
         posts: &mut Posts,
@@ -236,14 +237,18 @@ impl Consumer {
     fn answered(
         &self,
         state: &mut State,
-        account: &Arc<Account>,
+        account: &JsAccount,
         arrival: &Arrival<'_>,
         token: Token,
         now: i64,
         posts: &mut Posts,
     ) -> bool {
         let sampled = self.is_sampled(state);
-        let mut out = Out::new(self, account, posts);
+        let mut out = Out::new(self, &account.account, posts);
+        let reply = |listed| match arrival.reply {
+            [] => None,
+            reply => KeptReply::new(account, reply, listed),
+        };
         let payload = arrival.payload;
         let (answered, wake) = if matches!(payload, b"" | b"+ACK" | b"+OK") {
             (state.core.ack(token, sampled, now, &mut out), false)
@@ -268,15 +273,15 @@ impl Consumer {
         } else if let Some(reason) = payload.strip_prefix(b"+TERM") {
             let reason = reason.trim_ascii();
             let reason = String::from_utf8_lossy(&reason[..reason.len().min(TERM_REASON_MAX)]);
-            match state.core.term_with_letter(token, &reason, arrival.reply, now, &mut out) {
+            match state.core.term_with_letter(token, &reason, reply, now, &mut out) {
                 true => (false, true),
                 false => (state.core.term(token, &reason, now, &mut out), false),
             }
         } else {
             (token.seq > 0, false)
         };
-        if answered && !arrival.reply.is_empty() {
-            confirm(state, account, arrival.reply, posts);
+        if answered && let Some(reply) = reply(state.confirm.len()) {
+            confirm(state, &account.account, reply, posts);
         }
         wake
     }
@@ -296,10 +301,15 @@ impl Consumer {
 }
 
 /// Answers an acknowledgement; with a state in files, once that is written.
-pub(super) fn confirm(state: &mut State, account: &Arc<Account>, reply: &[u8], posts: &mut Posts) {
+pub(super) fn confirm(
+    state: &mut State,
+    account: &Arc<Account>,
+    reply: KeptReply,
+    posts: &mut Posts,
+) {
     match state.volatile {
-        true => posts.post_unmapped(&answer(account, reply)),
-        false => state.confirm.push(reply.into()),
+        true => posts.post_unmapped(&answer(account, &reply)),
+        false => state.confirm.push(reply),
     }
 }
 

@@ -11,6 +11,7 @@ use super::outlet::answer;
 use super::{Consumer, State};
 use crate::broker::Posts;
 use crate::broker::posts::Mark;
+use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::stream::Stream;
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, StorageType};
 use crate::store::consumer::ConsumerStore;
@@ -259,7 +260,7 @@ impl Consumer {
     }
 
     /// Confirms acknowledgements that are saved now.
-    fn confirm(&self, replies: &[Box<[u8]>]) {
+    fn confirm(&self, replies: &[KeptReply]) {
         let Some(account) = self.stream.upgrade().and_then(|stream| stream.account.upgrade())
         else {
             return;

@@ -157,7 +157,7 @@ impl Consumer {
     /// Confirms each `+TERM` whose letter has ended, as other acknowledgements are confirmed.
     pub(super) fn answer_terms(self: &Arc<Self>, state: &mut State, posts: &mut Posts) {
         for reply in state.core.take_answerable() {
-            confirm(state, &self.account, &reply, posts);
+            confirm(state, &self.account, reply, posts);
         }
         if !state.confirm.is_empty() {
             self.save_soon(state);

@@ -50,6 +50,7 @@ use crate::base::Mono;
 use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, service};
+use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::held::Held;
@@ -141,7 +142,7 @@ struct State {
     /// The state is kept in memory only.
     volatile: bool,
     /// Reply subjects of acks to confirm once the state is on disk.
-    confirm: LazyBox<Vec<Box<[u8]>>>,
+    confirm: LazyBox<Vec<KeptReply>>,
     /// Messages to send once the state is on disk.
     unsent: LazyBox<Posts>,
     /// The percentage of acks sampled for metrics.

@@ -138,8 +138,9 @@ impl Shown {
             let subs = if with_subs { s.subs.clone() } else { Vec::new() };
             return Details { subs, peer_certs: Vec::new() };
         };
+        let subs = with_subs.then(|| client.subs()).filter(|_| client.account().name == s.account);
         Details {
-            subs: if with_subs { client.subs() } else { Vec::new() },
+            subs: subs.unwrap_or_default(),
             peer_certs: if self.auth { client.peer_certs() } else { Vec::new() },
         }
     }
@@ -171,6 +172,8 @@ impl Wanted<'_> {
             let open =
                 clients.iter().filter(|c| one_of(c.cid()) && self.is_interested(|| c.subs()));
             found.extend(open.map(|c| Arc::new(c.snapshot())));
+            // A client may have logged in to another account meanwhile.
+            found.retain(|s: &Arc<Snapshot>| self.account.is_empty() || s.account == self.account);
             let leafs = monitor.ctx.leafs.iter().flat_map(|leafs| leafs.all());
             let mut leafs: Vec<_> = leafs.filter_map(|leaf| leaf.as_client()).collect();
             leafs.retain(|leaf| self.account.is_empty() || leaf.account == self.account);

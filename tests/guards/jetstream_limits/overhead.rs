@@ -62,3 +62,18 @@ fn logs_in_memory_are_compacted_early() {
         (sizes.sum::<u64>() < 80 << 20).then_some(())
     });
 }
+
+#[test]
+fn waiting_pulls_end_at_the_storage_limits() {
+    let (_server, mut client) = start("max_mem: 0, max_file: 16MB");
+    stream(&mut client, "S", json!({}));
+    for name in ["c", "other"] {
+        consumer(&mut client, name, json!({"durable_name": name, "max_waiting": 10_000}));
+    }
+    let (sid, long) = (client.subscribe("r.*"), "x".repeat(4000));
+    let pull = format!("PUB $JS.API.CONSUMER.MSG.NEXT.S.c r.#{long} 0\r\n\r\n");
+    client.send(numbered(&pull, 5500).concat());
+    assert!(client.next(sid).headers.contains("409 Exceeded MaxWaiting"));
+    client.request("S", "", "");
+    assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.other", "", "").subject, "S");
+}

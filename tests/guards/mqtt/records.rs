@@ -219,3 +219,16 @@ fn a_forged_list_of_streams_ends() {
     nats.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
     broker.device("first", "all").ping();
 }
+
+#[test]
+fn a_record_that_repeats_a_consumer_causes_no_more_requests() {
+    let broker = Broker::start(USERS);
+    broker.device("first", "all");
+    let mut nats = broker.client("all");
+    let requests = nats.subscribe("$JS.API.CONSUMER.INFO.>");
+    nats.flush();
+    let cons = (0..500).map(|n| (n.to_string(), consumer("one", "0", "$MQTT.sub.1"))).collect();
+    continue_session(&broker, "all", json!({"0": 1}), cons);
+    let count = nats.drain(requests).len();
+    assert!(count < 50, "{count} requests");
+}

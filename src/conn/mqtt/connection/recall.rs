@@ -9,6 +9,7 @@ use super::Connection;
 use super::ended::Ended;
 use super::matches;
 use super::subscribe::Asked;
+use crate::base::limits::POSTS_MAX;
 use crate::broker::Posts;
 use crate::conn::mqtt::api::{Api, ApiError, Get, kind};
 use crate::conn::mqtt::consumers::Durable;
@@ -242,7 +243,9 @@ impl Connection {
         let api = &sessions.api;
         let (mut progress, mut posts, mut expected) =
             (session.lock().outbox.progress(), Posts::default(), 0);
+        let (mut pace, mut room) = (Pace::new(api.hub.env.clock()), POSTS_MAX);
         for consumer in consumers {
+            pace.keep().await;
             let Pending { stream, config, info } = consumer;
             let mut progress = match *stream == RELEASES.0 {
                 true => session.lock().outbox.progress_of_releases(),
@@ -254,7 +257,9 @@ impl Connection {
             let seqs = consumer.candidates(api, progress, missing, may_wait).await?;
             expected += missing.min(seqs.len());
             let (name, last) = (&config.durable_name, info.delivered.consumer_seq);
-            for seq in seqs {
+            // The others get their turn in the next round.
+            for seq in seqs.into_iter().take(room) {
+                room -= 1;
                 api.reject(
                     &mut posts,
                     format!("$JS.ACK.{stream}.{name}.1.{seq}.{last}.0.0").as_bytes(),

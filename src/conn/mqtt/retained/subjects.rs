@@ -47,6 +47,8 @@ impl Subjects {
         removal: Option<(u64, Mono)>,
     ) {
         let new = usize::from(entry.is_some()) + usize::from(removal.is_some());
+        let source_len = |entry: &Entry| entry.source.as_deref().map_or(0, str::len);
+        self.bytes += entry.as_ref().map_or(0, source_len);
         let entry = match entry {
             Some(entry) => self.entries.insert(subject, entry),
             None => self.entries.remove(subject),
@@ -57,7 +59,7 @@ impl Subjects {
         };
         let old = usize::from(entry.is_some()) + usize::from(removal.is_some());
         let size = OVERHEAD + subject.len();
-        self.bytes = self.bytes + new * size - old * size;
+        self.bytes = self.bytes + new * size - old * size - entry.as_ref().map_or(0, source_len);
     }
 
     /// Forgets a subject, unless it has a newer message.
@@ -73,7 +75,11 @@ impl Subjects {
 
     /// Forgets the messages whose removal is due, and returns their sequences.
     pub(super) fn take_due(&mut self, now: Mono) -> Vec<u64> {
-        let due = self.removals.iter().filter(|(_, (_, at))| *at <= now);
+        let due = self
+            .removals
+            .iter()
+            .inspect(|_| crate::base::long_step::count(1))
+            .filter(|(_, (_, at))| *at <= now);
         let due: Vec<_> = due.map(|(subject, (seq, _))| (subject.clone(), *seq)).collect();
         due.iter().for_each(|(subject, _)| self.set(subject, None, None));
         due.into_iter().map(|(_, seq)| seq).collect()

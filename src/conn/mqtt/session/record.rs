@@ -131,12 +131,15 @@ fn read_consumers<'de, D: Deserializer<'de>>(from: D) -> Result<Consumers, D::Er
         return Ok(all);
     }
     let members = json::members(&text).ok_or_else(|| D::Error::custom("cons is not an object"))?;
+    let mut names = HashSet::new();
     for (sid, config) in members {
         if all.len() == MQTT_CONSUMERS_MAX {
             break;
         }
         let stored: Recorded = Decoder::default().decode(config).map_err(D::Error::custom)?;
-        all.extend(consumers::restored(sid, &stored));
+        // `max_consumers` bounds the work for a session only if each entry has a consumer of its own.
+        let restored = consumers::restored(sid, &stored);
+        all.extend(restored.filter(|(_, config)| names.insert(config.durable_name.clone())));
     }
     Ok(all)
 }

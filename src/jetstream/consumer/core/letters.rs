@@ -2,6 +2,7 @@
 
 use super::pending::Held;
 use super::{Core, Event, Outlet, Source, Token};
+use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::plan::extensions::DeadLetterReasons;
 use crate::store::stream::{StoreError, StoredMessage};
 use serde::Serialize;
@@ -37,7 +38,7 @@ pub struct DeadLetter {
     /// The text of `+TERM`.
     pub text: Box<str>,
     /// The reply subjects of `+TERM`.
-    replies: Vec<Box<[u8]>>,
+    replies: Vec<KeptReply>,
 }
 
 /// A letter that waits for its target's answer.
@@ -75,7 +76,7 @@ pub struct DeadLetters {
     unsent: BTreeSet<u64>,
     attempts: Vec<Attempt>,
     /// The reply subjects of `+TERM` that can be answered now.
-    answerable: Vec<Box<[u8]>>,
+    answerable: Vec<KeptReply>,
     /// The reasons or the state have changed since the letters were compared with them.
     is_stale: bool,
     /// The letters are postponed until this time.
@@ -193,13 +194,14 @@ impl Core {
         true
     }
 
-    /// Handles `+TERM` if the message gets a letter or has one. `reply` is answered when that is
-    /// stored. Returns false if the message is to be terminated as usual.
+    /// Handles `+TERM` if the message gets a letter or has one. `reply` gets the number of letters,
+    /// and its subject is answered when this one is stored.
+    /// Returns false if the message is to be terminated as usual.
     pub fn term_with_letter(
         &mut self,
         token: Token,
         text: &str,
-        reply: &[u8],
+        reply: impl FnOnce(usize) -> Option<KeptReply>,
         now: i64,
         out: &mut dyn Outlet,
     ) -> bool {
@@ -223,9 +225,11 @@ impl Core {
             letters.add(seq, Reason::Term, counted, if has_place { text } else { "" });
             self.pending.hold(seq, Held::Terminated);
         }
-        if let Some(letter) = letters.open.get_mut(&seq).filter(|_| has_place && !reply.is_empty())
+        if has_place
+            && let Some(reply) = reply(letters.open.len())
+            && let Some(letter) = letters.open.get_mut(&seq)
         {
-            letter.replies.insert(0, reply.into());
+            letter.replies.insert(0, reply);
             letter.replies.truncate(REPLIES_MAX);
         }
         if had != Some(Reason::Term) {
@@ -339,7 +343,7 @@ impl Core {
     }
 
     /// The reply subjects of `+TERM` that can be answered once the state is kept.
-    pub fn take_answerable(&mut self) -> Vec<Box<[u8]>> {
+    pub fn take_answerable(&mut self) -> Vec<KeptReply> {
         let Some(letters) = &mut self.letters else { return Vec::new() };
         let replies = std::mem::take(&mut letters.answerable);
         self.letters.take_if(|letters| !letters.reasons.any() && !letters.is_stale);

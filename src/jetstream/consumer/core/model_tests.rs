@@ -3,6 +3,7 @@
 use super::*;
 use crate::base::duration::GoDuration;
 use crate::base::{Env, Rng, long_step};
+use crate::jetstream::common::kept_reply::KeptReply;
 use crate::model::{ConsumerState, StorageType, StreamConfig};
 use crate::store::memory::MemoryStore;
 use crate::store::stream::{Effects, NewMessage};
@@ -127,7 +128,7 @@ impl World {
         let reply = self.requests.to_string();
         self.requests += 1;
         let config = self.core.config().clone();
-        let request = Request::parse(reply.as_bytes(), payload.as_bytes(), &config, self.now);
+        let request = Request::parse(KeptReply::free(reply), payload.as_bytes(), &config, self.now);
         let (request, now) = (request.unwrap(), self.now);
         self.with_source(|core, source, out| core.pull_from(request, source, now, out));
     }

@@ -5,6 +5,7 @@ use super::status::{self, PullStatus};
 use crate::base::duration::GoDuration;
 use crate::base::lazy_box::Vacant;
 use crate::base::limits::MIN_PULL_HEARTBEAT;
+use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::plan::stream_config::NAME_LEN_MAX;
 use crate::model::{ConsumerConfig, PriorityPolicy};
 use crate::wire::json::{self, Decoder};
@@ -61,10 +62,10 @@ pub struct Group {
 }
 
 /// A pull request. Its times are on the core's monotonic clock.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Request {
     /// The reply subject that receives the messages.
-    pub reply: Box<[u8]>,
+    pub reply: KeptReply,
     /// Messages left in the batch.
     pub left: i64,
     /// Messages delivered so far.
@@ -89,13 +90,13 @@ impl Request {
     /// # Errors
     /// The status with which the request is refused.
     pub fn parse(
-        reply: &[u8],
+        reply: KeptReply,
         payload: &[u8],
         config: &ConsumerConfig,
         now: i64,
     ) -> Result<Self, String> {
         let mut request = Self {
-            reply: reply.into(),
+            reply,
             left: 1,
             delivered: 0,
             bytes: 0,
@@ -414,7 +415,7 @@ mod tests {
     use super::*;
 
     fn parse(payload: &str, config: &ConsumerConfig) -> Result<Request, String> {
-        Request::parse(b"r", payload.as_bytes(), config, 100)
+        Request::parse(KeptReply::free("r"), payload.as_bytes(), config, 100)
     }
 
     #[test]
@@ -433,7 +434,7 @@ mod tests {
                 "json: cannot unmarshal string into Go struct field .batch of type int",
             ),
         ] {
-            assert_eq!(parse(payload, &config), Err(format!("400 Bad Request - {text}")));
+            assert_eq!(parse(payload, &config).err(), Some(format!("400 Bad Request - {text}")));
         }
         let full = r#"{"batch":2,"expires":50000000,"idle_heartbeat":25000000,"max_bytes":9,"no_wait":true}"#;
         let request = parse(full, &config).unwrap();
@@ -469,7 +470,7 @@ mod tests {
             (&groups, "{}", "400 Bad Request - Priority Group missing"),
             (&groups, r#"{"group":"B"}"#, "400 Bad Request - Invalid Priority Group"),
         ] {
-            assert_eq!(parse(payload, config), Err(text.to_owned()));
+            assert_eq!(parse(payload, config).err(), Some(text.to_owned()));
         }
         assert!(parse("5", &config).is_ok() && parse("", &groups).is_ok());
     }
@@ -481,7 +482,8 @@ mod tests {
         for (name, priority) in [("a", 2), ("b", 1), ("c", 2), ("d", 1)] {
             let config = ConsumerConfig::default();
             let payload = format!(r#"{{"batch":3,"priority":{priority}}}"#);
-            let request = Request::parse(name.as_bytes(), payload.as_bytes(), &config, 0).unwrap();
+            let request =
+                Request::parse(KeptReply::free(name), payload.as_bytes(), &config, 0).unwrap();
             requests.add(request, policy);
         }
         let mut order = String::new();

@@ -11,6 +11,7 @@ use super::directives::Directives;
 use super::open::Slot;
 use super::staged::Staged;
 use super::{Incoming, Turn};
+use crate::base::limits::RESUMED_REPLY_MAX;
 use crate::base::{json, text};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
@@ -233,6 +234,7 @@ impl Turn<'_> {
         let open = &mut pipeline.fast.0;
         match position.operation {
             Operation::Commit => open.remove(&position.id),
+            _ if reply.len() > RESUMED_REPLY_MAX => open.remove(&position.id),
             _ => {
                 open.insert(position.id, LastMessage { reply: reply.to_vec(), stream_seq, ends_ns })
             }

@@ -51,7 +51,9 @@ impl Stream {
     /// Skips the sequences up to `seq`, after which the mirror's origin begins.
     pub fn skip_to(self: &Arc<Self>, seq: u64, posts: &mut Posts) {
         self.turn(posts, |turn| {
-            if let Err(error) = turn.make_place(seq.saturating_add(1)) {
+            if let Err(error) = turn.make_place(seq.saturating_add(1))
+                && turn.account.account.may_log(&turn.stream.ctx.hub)
+            {
                 let name = &turn.stream.name;
                 turn.stream.ctx.hub.log.warn(format_args!("Stream {name}: {error}"));
             }
