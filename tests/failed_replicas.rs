@@ -684,3 +684,15 @@ fn the_log_restores_the_end_that_a_block_has_lost() {
         });
     }
 }
+
+#[test]
+fn the_table_replaces_the_damaged_configuration_of_an_only_copy() {
+    with_cluster(async |cluster| {
+        let at = leader(&cluster.create(1).await);
+        cluster.publish().await;
+        let disk = cluster.servers[at].0.host().disk();
+        disk.flip_bit(Path::new("/data/jetstream/$G/streams/S/meta.inf"), 0).unwrap();
+        cluster.restart(at).await;
+        assert_eq!(cluster.publish().await, Some(2));
+    });
+}

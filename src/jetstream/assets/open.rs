@@ -113,6 +113,17 @@ pub(super) fn create(
     Ok(Stream::start(account, config, created, store))
 }
 
+/// Renames a stream's configuration if it does not match its checksum. Returns whether the folder has
+/// none now, so that [`create`] adopts its messages. Blocks.
+pub(super) fn clear_damaged_config(account: &JsAccount, name: &str) -> bool {
+    let (fs, dir) = (account.ctx.hub.env.fs(), account.dir().join(name));
+    match files::meta(fs, &dir, name, name, account.ctx.keys(&account.account.name).as_deref()) {
+        Ok(meta) if meta.sum_matches => false,
+        Ok(_) => fs.rename(&dir.join(layout::META), &dir.join(layout::DAMAGED_META)).is_ok(),
+        Err(e) => e.is_not_found(),
+    }
+}
+
 /// Opens the stream that is in a folder. Blocks.
 ///
 /// # Errors

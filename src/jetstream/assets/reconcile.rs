@@ -422,6 +422,17 @@ impl Assets {
                         .log
                         .warn(format_args!("  Error recreating stream {:?}: {e}", config.name));
                 }
+                // The table has the configuration for the only copy's messages.
+                Err(e)
+                    if self.saved_identity(&dir).is_some()
+                        && open::clear_damaged_config(account, &config.name) =>
+                {
+                    self.ctx
+                        .hub
+                        .log
+                        .warn(format_args!("{e}; the cluster's configuration replaces it"));
+                    return open::create(account, assignment.running_config(), *created);
+                }
                 Err(e) => return Err(errors::stream_create(e)),
             }
             self.set_aside(account_name, &dir).map_err(errors::stream_create)?;

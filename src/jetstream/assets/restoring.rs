@@ -43,6 +43,14 @@ fn has_leaders(stream: &Stream) -> bool {
         && stream.client_consumers().iter().all(is_led)
 }
 
+/// What ends a restore in place of `done`, if a client's update has made the assignment `now`.
+fn updated(now: &StreamAssignment, done: &StreamAssignment) -> Arc<StreamAssignment> {
+    let is_alone = now.group.peers.len() == 1 && now.group.desired.is_none();
+    let grows = is_alone && done.group.is_replicated() && now.replicas() == done.replicas();
+    let group = if grows { &done.group } else { &now.group }.clone();
+    Arc::new(StreamAssignment { group, ..now.without_request() })
+}
+
 impl Assets {
     /// Starts receiving the archive.
     pub(super) fn restore(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
@@ -182,9 +190,7 @@ impl Assets {
             .filter(|now| now.created == done.created);
         match (restored, own) {
             (Some(stream), Some(own)) => {
-                // What clients have changed meanwhile stays.
-                let done =
-                    if own.restore.is_some() { done } else { Arc::new(own.without_request()) };
+                let done = if own.restore.is_some() { done } else { updated(&own, &done) };
                 let mut changes = self.assign_consumers(&done, &stream);
                 changes.retain(|change| self.restore_awaits(account, change));
                 changes.insert(0, Change::StreamUpdate(done));

@@ -23,9 +23,6 @@ use crate::store::stream::StoreError;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-/// Name of a damaged configuration that was set aside.
-const DAMAGED_META: &str = "damaged.meta.inf";
-
 /// Whether a consumer lives in memory, without files.
 pub(super) fn is_volatile(stream: &Stream, config: &ConsumerConfig) -> bool {
     stream.config().storage == StorageType::Memory || config.mem_storage || config.direct
@@ -51,7 +48,8 @@ pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsu
     let opened = match FileConsumerStore::open_unsynced(place(), info) {
         // The consumer is being created again: `info` replaces the file, and the state stays.
         Err(e) if e.is_damage_in(layout::META) => {
-            let renamed = env.fs().rename(&folder.join(layout::META), &folder.join(DAMAGED_META));
+            let renamed =
+                env.fs().rename(&folder.join(layout::META), &folder.join(layout::DAMAGED_META));
             renamed.map_err(|e| e.to_string())?;
             FileConsumerStore::open(place(), info)
         }
@@ -102,7 +100,7 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
         _ if !stream.ctx.is_clustered() => false,
         Err(ConsumerError::Meta { path, source }) => {
             log.warn(format_args!("{}: {source}", path.display()));
-            fs.rename(path, &path.with_file_name(DAMAGED_META)).is_ok()
+            fs.rename(path, &path.with_file_name(layout::DAMAGED_META)).is_ok()
         }
         other => matches!(other, Err(ConsumerError::File(e)) if e.is_not_found()),
     };

@@ -30,6 +30,8 @@ pub const PURGED_MESSAGES: &str = "__msgs__";
 pub const CONSUMERS: &str = "obs";
 /// The configuration of a stream or consumer.
 pub const META: &str = "meta.inf";
+/// A damaged configuration that a cluster's has replaced.
+pub const DAMAGED_META: &str = "damaged.meta.inf";
 /// The hash of the configuration.
 pub const META_SUM: &str = "meta.sum";
 /// The hash of a stream's next configuration, until it replaces [`META_SUM`].

@@ -156,6 +156,7 @@ impl FileStore {
             self.new_block()?;
         }
         self.room(EMPTY_LEN as u64)?.append_skipped(last, time_ns)?;
+        self.count_dead(EMPTY_LEN as u64);
         (self.totals.last_seq, self.totals.last_ns) = (last, time_ns);
         if self.totals.messages == 0 {
             (self.totals.first_seq, self.totals.first_ns) = (last + 1, 0);

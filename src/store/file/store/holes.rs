@@ -33,9 +33,21 @@ impl FileStore {
             && self.blocks.get(at).is_some_and(|block| block.last.0 > self.compacted_seq())
         {
             let synced = self.sync_now()?;
-            self.replace(&self.dir.join(layout::COMPACTED), synced.to_string().as_bytes())?;
+            self.save_compacted_seq(synced)?;
         }
         Ok(())
+    }
+
+    /// Takes that note back for the sequences after the last one, which are to be used again.
+    pub(super) fn forget_later_gaps(&self) -> Result<(), StoreError> {
+        match self.compacted_seq() > self.totals.last_seq {
+            true => self.save_compacted_seq(self.totals.last_seq),
+            false => Ok(()),
+        }
+    }
+
+    fn save_compacted_seq(&self, seq: u64) -> Result<(), StoreError> {
+        self.replace(&self.dir.join(layout::COMPACTED), seq.to_string().as_bytes())
     }
 
     fn compacted_seq(&self) -> u64 {

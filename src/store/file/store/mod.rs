@@ -137,7 +137,7 @@ pub struct FileStore {
     /// Whether empty blocks are left to [`FileStore::maintain`], and whether it has space to free.
     leaves_spent: bool,
     spent: bool,
-    /// Bytes of the messages that were removed since [`FileStore::check_dead_space`].
+    /// Bytes of the records that were removed or skipped since [`FileStore::check_dead_space`].
     removed_bytes: u64,
     /// Whether the state differs from the index.
     dirty: bool,

@@ -128,7 +128,12 @@ impl FileStore {
         self.totals.bytes = self.totals.bytes.saturating_sub(gone.len);
         self.effects.messages -= 1;
         self.effects.bytes -= gone.len as i64;
-        self.removed_bytes += gone.len;
+        self.count_dead(gone.len);
+    }
+
+    /// Counts bytes of the files that belong to no message.
+    pub(super) fn count_dead(&mut self, len: u64) {
+        self.removed_bytes += len;
         if self.removed_bytes > DEAD_BYTES_MIN.max(self.totals.bytes) {
             self.check_dead_space();
         }

@@ -236,7 +236,8 @@ impl StreamStore for FileStore {
             0 => store.reset(now_ns),
             seq if seq >= store.totals.last_seq => Ok(()),
             seq => store.truncate_to(seq),
-        })
+        })?;
+        self.writing(|store| store.forget_later_gaps())
     }
 
     fn expire(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {

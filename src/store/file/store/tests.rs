@@ -453,3 +453,15 @@ fn a_replica_explains_the_gaps_of_its_compaction() {
         assert_eq!(opened.unwrap().store.take_unexplained().is_empty(), num_replicas == 3);
     }
 }
+
+#[test]
+fn skipped_sequences_are_compacted() {
+    let mut store = files().store;
+    store.block_len_max = 1 << 20;
+    for _ in 0..crate::base::limits::DEAD_BYTES_MIN / 29 {
+        store.skip_many(0, 1, NOW_NS).unwrap();
+    }
+    assert!(store.wants_maintenance());
+    store.maintain().unwrap();
+    assert_eq!(store.blocks(), 1);
+}
