@@ -338,9 +338,11 @@ pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
 pub const RESERVED_BATCH_BYTES: usize = 8 << 20;
 /// Batches of each kind that an account may open even if others have used up the server's limit.
 pub const RESERVED_BATCHES: usize = 8;
-/// Bytes that an account's `multi_last` requests may hold until they are sent. Beyond that, an
+/// Bytes that an account's batched direct gets may hold until they are sent. Beyond that, an
 /// answer ends early, as at `max_bytes`.
 pub const MAX_HELD_READS: usize = 128 << 20;
+/// What each of those counts besides its subjects and messages.
+pub const READ_COST: usize = 16 << 10;
 /// Bytes of memory that an account may always use to detect duplicates. If its storage limit is
 /// higher, that applies.
 pub const RESERVED_ID_BYTES: usize = 16 << 20;

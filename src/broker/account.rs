@@ -253,6 +253,12 @@ impl Account {
         self.backlog.get()
     }
 
+    /// Whether that link is so far behind that publishers wait. The server then sends nothing for
+    /// logins, which wait for no link.
+    pub fn is_congested(&self) -> bool {
+        self.backlogged_link().is_some_and(|link| link.is_congested())
+    }
+
     /// The trace destination for messages that have only a `traceparent` header.
     pub fn trace(&self) -> Option<Arc<AccountTrace>> {
         self.trace.load_full()

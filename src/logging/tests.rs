@@ -175,7 +175,7 @@ fn a_stuck_log_holds_nobody_up_and_tells_what_is_missing() {
     let talker = std::thread::Builder::new().spawn(move || {
         // The log's thread must be stuck first, or it could empty the queue after the first loss.
         // It is once it has begun a line that is longer than the pipe.
-        logged.info(format_args!("{}", "y".repeat(2 << 20)));
+        logged.write(Level::Info, format_args!("{}", "y".repeat(2 << 20)));
         std::io::Read::read_exact(&mut reader, &mut [0]).unwrap();
         while logged.lost() == 0 {
             logged.info(format_args!("{count} {}", "x".repeat(1000)));

@@ -25,7 +25,8 @@ use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{
-    Account as BrokerAccount, Arrival, Endpoint, Post, Posts, Service, Subscription, service,
+    Account as BrokerAccount, Arrival, Endpoint, Post, Posts, Sender, Service, Subscription,
+    service,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -220,6 +221,9 @@ impl Operator {
         let left = requests.others(subject.as_bytes(), all);
         if left == 0 && directory.options().full {
             return Err(FetchError::Missing);
+        }
+        if requests.account.is_congested() {
+            return Err(FetchError::Timeout);
         }
         let timeout = directory.options().timeout.unwrap_or(LOOK_UP_TIMEOUT);
         let (found, answer) = oneshot::channel();
@@ -577,6 +581,9 @@ impl Service for Requests {
             let Some(ask) = ask else { continue };
             if ask == Ask::Found {
                 self.found(arrival);
+                continue;
+            }
+            if ask != Ask::Merge && arrival.sender(by) == Sender::Answer {
                 continue;
             }
             let size = if ask == Ask::Merge {

@@ -111,7 +111,7 @@ impl System {
     /// Announces an account's leaf node to other clusters. Old servers need this event to send all
     /// their interest in the account.
     pub(super) fn tell_leaf_account(&self, acc: &str) {
-        if self.ctx.gateways.is_some() {
+        if self.ctx.gateways.is_some() && !self.account.is_congested() {
             let body = Body::with_server(&json::compact(&Ask { acc }));
             self.send(self.message(&format!("$SYS.ACCOUNT.{acc}.LEAFNODE.CONNECT"), body));
         }

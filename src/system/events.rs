@@ -231,7 +231,7 @@ impl System {
     }
 
     fn is_congested(&self) -> bool {
-        let is_congested = self.account.backlogged_link().is_some_and(|link| link.is_congested());
+        let is_congested = self.account.is_congested();
         if is_congested && self.account.may_log(&self.ctx.hub) {
             let log = &self.ctx.hub.log;
             log.warn(format_args!("Dropped a connection's event: a route or gateway is too slow"));

@@ -99,7 +99,7 @@ impl ImportedSubjects {
         match &self.transform {
             Some(transform) => whole(transform, subject),
             None if self.there == self.here => Some(subject.to_vec()),
-            None => Some(to.as_bytes().to_vec()),
+            None => (to.len() <= MAX_TRANSFORMED_SUBJECT).then(|| to.as_bytes().to_vec()),
         }
     }
 }

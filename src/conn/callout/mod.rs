@@ -275,6 +275,10 @@ impl Inbox {
         payload: &[u8],
         patience: Duration,
     ) -> Option<Vec<u8>> {
+        // Nothing else holds strangers' requests back from a slow route or gateway.
+        if account.is_congested() {
+            return None;
+        }
         let reply = format!("{}{}", self.prefix, hub.rng().letters(12));
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().insert(reply.as_bytes().into(), answer);

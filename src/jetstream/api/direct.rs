@@ -6,7 +6,7 @@
 use super::messages::GetRequest;
 use super::pacer::waits_for_link;
 use crate::base::json;
-use crate::base::limits::MAX_HELD_READS;
+use crate::base::limits::{MAX_HELD_READS, READ_COST};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Post, Posts, Work};
 use crate::ds::generic_sublist::SimpleSublist;
@@ -115,6 +115,13 @@ struct ReplyTo {
 }
 
 impl ReplyTo {
+    /// Charges a request that may take several turns to its account.
+    fn hold(&self, account: &JsAccount, request: &GetRequest) -> Held {
+        let mut held = account.held.reads.hold();
+        held.grow(READ_COST + self.reply.len() + request.next_by_subj.len());
+        held
+    }
+
     fn send(&self, posts: &mut Posts, headers: &[u8], payload: &[u8]) {
         let (account, to) = (&self.account, &self.reply);
         posts.post_unmapped(&Post { account, to, subject: to, reply: b"", headers, payload });
@@ -195,7 +202,12 @@ fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: ReplyTo, posts: &m
         let Ok((pending, valid_through)) = store.num_pending(seq, filter, false) else { return };
         Next { seq, pending, valid_through, last: 0, sent: 0, bytes: 0 }
     };
-    let batch = Batch { stream: stream.clone(), request, to, next: Mutex::new(Rank::Leaf, next) };
+    let Some(held) = stream.account.upgrade().map(|account| to.hold(&account, &request)) else {
+        return;
+    };
+    let is_crowded = held.of_all() > MAX_HELD_READS;
+    let next = Mutex::new(Rank::Leaf, next);
+    let batch = Batch { stream: stream.clone(), request, to, next, is_crowded, _held: held };
     Arc::new(batch).run(posts);
 }
 
@@ -206,6 +218,9 @@ struct Batch {
     request: GetRequest,
     to: ReplyTo,
     next: Mutex<Next>,
+    /// The account holds too much, so the batch ends with its first message.
+    is_crowded: bool,
+    _held: Held,
 }
 
 /// How far a batch has got.
@@ -236,7 +251,8 @@ impl Work for Batch {
         let mut state = stream.lock();
         let store = state.store.get_mut();
         for _ in 0..TURN_MESSAGES {
-            let ends = next.sent >= most || next.sent > 0 && next.bytes >= bytes_max(request);
+            let ends = next.sent >= most
+                || next.sent > 0 && (self.is_crowded || next.bytes >= bytes_max(request));
             let loaded = match ends {
                 true => Err(StoreError::Eof),
                 false => store.load_next(filter, next.seq, &mut found),
@@ -267,7 +283,7 @@ impl Work for Batch {
             (next.seq, next.last) = (found.seq + 1, found.seq);
             next.sent += 1;
             next.bytes += size(&found);
-            if posts.bytes() >= enough {
+            if posts.bytes() >= enough && !self.is_crowded {
                 break;
             }
         }
@@ -286,12 +302,14 @@ fn multi(
     posts: &mut Posts,
 ) {
     const NONE: &str = "404 No Results";
+    /// More than the server's headers add to a message, without the stream's name and the subject.
+    const HEADERS_LEN: usize = 256;
     let mut subjects = SimpleSublist::default();
     for subject in &request.multi_last {
         // An invalid subject matches nothing.
         let _ = subjects.insert(subject.as_bytes(), ());
     }
-    let (mut messages, mut held) = (VecDeque::new(), account.held.reads.hold());
+    let (mut messages, mut held) = (VecDeque::new(), to.hold(account, request));
     let (read, up_to) = {
         let mut state = stream.lock();
         let store = state.store.get_mut();
@@ -307,13 +325,15 @@ fn multi(
             up_to = store.fast_state().last_seq;
         }
         let most = usize::try_from(request.batch).ok().filter(|most| *most > 0);
-        let mut bytes = 0;
+        let (mut bytes, mut posted) = (0, 0);
         let mut visit = |message: &StoredMessage, pending: u64| {
             bytes += size(message);
             messages.push_back((message.clone(), pending));
-            // The first turn's messages are sent at once.
-            let is_full =
-                bytes >= TURN_BYTES as u64 && held.grow(size(message) as usize) > MAX_HELD_READS;
+            // Those that the first turn sends need no room. A post has its subject twice.
+            posted +=
+                size(message) as usize + 2 * (to.reply.len() + stream.name.len()) + HEADERS_LEN;
+            let is_full = held.grow(size(message) as usize + HEADERS_LEN) > MAX_HELD_READS
+                && posted >= TURN_BYTES;
             match is_full || bytes >= bytes_max(request) || Some(messages.len()) == most {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
@@ -360,7 +380,7 @@ impl Work for Multi {
         }
         let enough = posts.bytes() + TURN_BYTES;
         let mut rest = self.rest.lock();
-        while posts.bytes() < enough {
+        while posts.bytes() < enough || rest.messages.is_empty() {
             let Some((message, pending)) = rest.messages.pop_front() else {
                 let Rest { last, pending, up_to, .. } = *rest;
                 let end = format!(

@@ -58,7 +58,10 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     let stream = account.stream(&call.name(2))?;
     let request: SnapshotRequest = call.body()?;
     let to = request.deliver_subject.into_bytes();
-    if !subject::is_valid_publish_subject(&to) || to.starts_with(b"$JS.API.") {
+    if !subject::is_valid_publish_subject(&to)
+        || to.len() > crate::base::limits::MAX_CONFIG_SUBJECT
+        || to.starts_with(b"$JS.API.")
+    {
         return Err(errors::SNAPSHOT_DELIVER_SUBJECT_INVALID);
     }
     let kind = Kind::Snapshot(stream.config().storage, stream.state().bytes);

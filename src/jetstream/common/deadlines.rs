@@ -3,8 +3,8 @@
 //! One task watches all deadlines, and only moves those that are due to their [`Lane`]. Each lane
 //! with work has a task, so that no account's timers wait for those of another.
 //!
-//! A deadline is never cancelled. When its owner is called, it checks what is due and sets the next
-//! deadline; a call that finds nothing to do costs little.
+//! A deadline is only cancelled for an earlier one. When its owner is called, it checks what is due and
+//! sets the next deadline; a call that finds nothing to do costs little.
 
 use crate::base::Mono;
 use crate::base::limits::TURN_TIME;
@@ -19,8 +19,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Owners set no deadline further ahead than this. One that an earlier deadline has replaced stays
-/// in the queue until its time, and clients choose these times.
+/// Owners set no deadline further ahead than this. That of an owner that is gone stays in the
+/// queue until its time, and clients choose these times.
 pub const HORIZON: Duration = Duration::from_secs(600);
 
 /// Owners that are called one after the other.
@@ -72,8 +72,20 @@ impl Deadlines {
     /// Schedules a call to `owner` at `at`, unless it is dropped first. Each call adds a deadline,
     /// so an owner with an earlier one queued need not set another.
     pub fn set(&self, owner: Weak<dyn Timed>, at: Mono) {
+        self.replace(owner, None, at);
+    }
+
+    /// Like [`Deadlines::set`], and cancels the owner's deadline at `old`. Clients that move a
+    /// deadline again and again would otherwise fill the queue.
+    pub fn replace(&self, owner: Weak<dyn Timed>, old: Option<Mono>, at: Mono) {
         let first = {
             let mut queue = self.queue.lock();
+            if let Some(old) = old
+                && let Some((&key, _)) =
+                    queue.due.range((old, 0)..=(old, u64::MAX)).rfind(|(_, it)| it.ptr_eq(&owner))
+            {
+                queue.due.remove(&key);
+            }
             let first = queue.due.first_key_value().is_none_or(|((first, _), _)| at < *first);
             let number = queue.next;
             queue.next += 1;

@@ -192,9 +192,8 @@ impl Consumer {
         // spin.
         let next = next.clamp(now.after(Duration::from_millis(1)), now.after(HORIZON));
         if state.timer.is_none_or(|at| at > next) {
-            state.timer = Some(next);
             let me: Weak<Self> = Arc::downgrade(self);
-            self.ctx.deadlines.set(me, next);
+            self.ctx.deadlines.replace(me, state.timer.replace(next), next);
         }
     }
 }

@@ -82,7 +82,7 @@ fn field(message: &[u8]) -> Option<(u64, usize)> {
         5 => 4,
         _ => return None,
     };
-    (value_len <= value.len()).then_some((tag, tag_len + value_len))
+    (value_len <= value.len()).then(|| (tag, tag_len + value_len))
 }
 
 fn varint(bytes: &[u8]) -> Option<(u64, usize)> {

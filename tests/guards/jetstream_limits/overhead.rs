@@ -77,3 +77,29 @@ fn waiting_pulls_end_at_the_storage_limits() {
     client.request("S", "", "");
     assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.other", "", "").subject, "S");
 }
+
+#[test]
+fn a_timer_that_is_moved_again_and_again_takes_no_memory() {
+    let (server, mut client) = start("");
+    stream(&mut client, "S", json!({"storage": "memory"}));
+    client.request("S", "", "");
+    let acks = ["c", "d"].map(|name| {
+        let config =
+            json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": 1_u64 << 42});
+        consumer(&mut client, name, config);
+        client.request(&format!("$JS.API.CONSUMER.MSG.NEXT.S.{name}"), "", "").reply
+    });
+    let mut nak = |thousands: std::ops::Range<u32>| {
+        for thousand in thousands {
+            let one = |n: u32| {
+                let delay_ms = 590_000 - 1000 * thousand - n;
+                format!("PUB {} 13\r\n-NAK {delay_ms}ms\r\n", acks[n as usize % 2])
+            };
+            client.send((0..1000).map(one).collect::<String>());
+            client.flush();
+        }
+        server.peak_memory()
+    };
+    let (before, after) = (nak(0..50), nak(50..300));
+    assert!(after < before + 8, "{before} MiB, then {after}");
+}

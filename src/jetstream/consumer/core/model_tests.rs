@@ -128,7 +128,8 @@ impl World {
         let reply = self.requests.to_string();
         self.requests += 1;
         let config = self.core.config().clone();
-        let request = Request::parse(KeptReply::free(reply), payload.as_bytes(), &config, self.now);
+        let request =
+            Request::parse(KeptReply::free(&reply), payload.as_bytes(), &config, self.now);
         let (request, now) = (request.unwrap(), self.now);
         self.with_source(|core, source, out| core.pull_from(request, source, now, out));
     }

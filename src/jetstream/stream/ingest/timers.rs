@@ -52,6 +52,14 @@ pub struct TaskDeadlines {
     offset_ns: Option<i64>,
 }
 
+/// A timer to set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timer {
+    at: Mono,
+    /// The time of the one that it replaces.
+    old: Option<Mono>,
+}
+
 impl TaskDeadlines {
     /// Sets a task's deadline, unless it has an earlier one.
     pub fn plan(&mut self, task: Task, at_ns: i64) {
@@ -64,9 +72,9 @@ impl TaskDeadlines {
         self.due[task as usize].take_if(|due| *due <= now_ns).is_some()
     }
 
-    /// The time for a new timer, unless one is set early enough. `now` and `now_ns` are the
+    /// A new timer, unless one is set early enough. `now` and `now_ns` are the
     /// monotonic and the wall clock.
-    pub fn arm(&mut self, now: Mono, now_ns: i64) -> Option<Mono> {
+    pub fn arm(&mut self, now: Mono, now_ns: i64) -> Option<Timer> {
         let offset = now_ns.saturating_sub_unsigned(now.0);
         if self.offset_ns.replace(offset).is_some_and(|old| old.abs_diff(offset) > STEP_NS) {
             // Otherwise a step back would put off the next sync. A task that runs early plans anew.
@@ -79,8 +87,7 @@ impl TaskDeadlines {
         }
         let pause = u64::try_from(next.saturating_sub(now_ns)).unwrap_or(0);
         let at = now.after(Duration::from_nanos(pause).min(HORIZON));
-        self.armed = Some((next, at));
-        Some(at)
+        Some(Timer { at, old: self.armed.replace((next, at)).map(|(_, old)| old) })
     }
 
     /// Notes that the timer fired. Timers for later deadlines may still be queued.
@@ -134,9 +141,9 @@ impl Stream {
     }
 
     /// Sets the timer for the earliest deadline.
-    pub(super) fn arm(self: &Arc<Self>, at: Mono) {
+    pub(super) fn arm(self: &Arc<Self>, Timer { at, old }: Timer) {
         let own: Weak<dyn Timed> = Arc::<Self>::downgrade(self) as _;
-        self.ctx.deadlines.set(own, at);
+        self.ctx.deadlines.replace(own, old, at);
     }
 }
 
@@ -259,17 +266,20 @@ mod tests {
         let mut task_deadlines = TaskDeadlines::default();
         assert_eq!(task_deadlines.arm(Mono(100), 0), None);
         task_deadlines.plan(Task::Sync, 9);
-        assert_eq!(task_deadlines.arm(Mono(100), 0), Some(Mono(109)));
+        assert_eq!(task_deadlines.arm(Mono(100), 0), Some(Timer { at: Mono(109), old: None }));
         assert_eq!(task_deadlines.arm(Mono(101), 2), None);
         task_deadlines.plan(Task::Expire, 12);
         task_deadlines.plan(Task::Expire, 15);
         assert_eq!(task_deadlines.arm(Mono(101), 2), None);
         task_deadlines.plan(Task::Ids, 3);
-        assert_eq!(task_deadlines.arm(Mono(101), 2), Some(Mono(102)));
+        assert_eq!(
+            task_deadlines.arm(Mono(101), 2),
+            Some(Timer { at: Mono(102), old: Some(Mono(109)) })
+        );
         task_deadlines.called(Mono(101));
         assert_eq!(task_deadlines.arm(Mono(101), 2), None);
         task_deadlines.called(Mono(102));
-        assert_eq!(task_deadlines.arm(Mono(102), 2), Some(Mono(103)));
+        assert_eq!(task_deadlines.arm(Mono(102), 2), Some(Timer { at: Mono(103), old: None }));
         assert!(task_deadlines.take(Task::Ids, 3) && !task_deadlines.take(Task::Ids, 3));
         assert!(!task_deadlines.take(Task::Expire, 11) && task_deadlines.take(Task::Expire, 12));
     }

@@ -307,9 +307,8 @@ impl Origin {
     /// Sets the timer to `at`, unless it fires earlier.
     fn arm(self: &Arc<Self>, state: &mut State, at: Mono) {
         if state.armed.is_none_or(|armed| at < armed) {
-            state.armed = Some(at);
             let timed: Weak<dyn Timed> = Arc::<Self>::downgrade(self) as _;
-            self.ctx.deadlines.set(timed, at);
+            self.ctx.deadlines.replace(timed, state.armed.replace(at), at);
         }
     }
 
