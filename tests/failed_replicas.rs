@@ -663,10 +663,10 @@ fn a_deleted_restore_leaves_its_successor_alone() {
 }
 
 #[test]
-fn the_log_restores_the_end_that_a_block_has_lost() {
+fn a_replica_gets_back_the_end_that_a_block_has_lost() {
     let block = Path::new("/data/jetstream/$G/streams/S/msgs/1.blk");
     // Each record has 10,000 bytes, so a block has three.
-    for len in [20_000, 0] {
+    for (len, has_snapshot) in [(20_000, false), (0, false), (20_000, true)] {
         with_cluster(async move |cluster| {
             let config = json!({"name": "S", "num_replicas": 3, "max_bytes": 100_000});
             cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
@@ -674,13 +674,19 @@ fn the_log_restores_the_end_that_a_block_has_lost() {
             let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
             socket.write_all(message.repeat(5).as_bytes()).await.unwrap();
             cluster.world.sleep(1500 * MILLI).await;
+            if has_snapshot {
+                let (process, server) = cluster.servers[1].clone();
+                within(&process, async move { server.shutdown().await }).await;
+                cluster.restart(1).await;
+                cluster.publish().await;
+            }
             let (process, host) = (&cluster.servers[1].0, cluster.servers[1].0.host());
             let disk = host.disk().kill();
             process.die(Death::PowerCut);
             disk.truncate(block, len).unwrap();
             host.replace_disk(disk);
             cluster.restart(1).await;
-            assert_eq!(cluster.stream(1).state().messages, 5, "{len}");
+            assert_eq!(cluster.stream(1).state().messages, 5 + u64::from(has_snapshot), "{len}");
         });
     }
 }

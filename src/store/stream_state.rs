@@ -63,6 +63,15 @@ pub enum DeleteBlock {
 }
 
 impl DeleteBlock {
+    /// Whether a sequence is among them.
+    pub fn contains(&self, seq: u64) -> bool {
+        match self {
+            Self::Set(set) => set.contains(seq),
+            Self::Run { first, count } => seq.checked_sub(*first).is_some_and(|at| at < *count),
+            Self::List(seqs) => seqs.binary_search(&seq).is_ok(),
+        }
+    }
+
     /// A run; `None` if it is empty or ends beyond 64 bits.
     pub fn run(first: u64, count: u64) -> Option<Self> {
         first.checked_add(count.checked_sub(1)?)?;

@@ -72,3 +72,20 @@ fn the_end_of_a_restore_does_not_undo_an_update() {
     a.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": {}}));
     assert_eq!(a.api_ok("STREAM.INFO.S", &Value::Null)["config"]["max_bytes"], 1000);
 }
+
+#[test]
+fn an_update_does_not_leave_a_restored_stream_on_one_server() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let (mut a, config) = (servers[0].client("a"), json!({"name": "S", "num_replicas": 2}));
+    let begun = a.api_ok("STREAM.RESTORE.S", &json!({"config": config}));
+    let to = begun["deliver_subject"].as_str().unwrap();
+    // This comes after the restore's first change in the cluster's log.
+    a.api_ok("STREAM.CREATE.T", &json!({"name": "T"}));
+    let refusal = a.api("STREAM.UPDATE.S", &config).to_string();
+    assert!(refusal.contains("is being restored"), "{refusal}");
+    a.request(to, "", archive(1));
+    a.request(to, "", "");
+    eventually("both servers have the message", || {
+        servers.iter().all(|server| server.get("/jsz")["messages"] == 1).then_some(())
+    });
+}

@@ -205,8 +205,11 @@ impl Assets {
                 }
                 Vec::new()
             }
-            // After an update, the stream runs without the archive.
             (None, Some(own)) if own.restore.is_some() => vec![Change::StreamGone(done)],
+            // After an update, the stream runs without the archive, and needs its other replicas.
+            (None, Some(own)) if own.group.peers.len() < own.replicas() => {
+                vec![Change::StreamUpdate(updated(&own, &done))]
+            }
             (None, _) => Vec::new(),
         }
     }

@@ -165,7 +165,7 @@ pub struct Recovered {
     /// blocks without a tombstone. The state excludes them.
     pub removed: Vec<(u64, i64)>,
     /// Ascending ranges of sequences that are absent between two blocks without a tombstone. Either
-    /// compaction has removed all trace of them, or a power cut has taken the earlier block's end.
+    /// compaction has removed all trace of them, or the earlier block has lost its end.
     pub unexplained: Vec<RangeInclusive<u64>>,
     /// Messages that clients cannot parse, by ascending sequence; found only with `verify`. They do
     /// not count as damage, since the files are intact.

@@ -300,8 +300,11 @@ impl<'r> Scan<'r> {
     /// Notes the sequences between `last_seq` and the next block, unless they are known to be removed.
     fn check_gap(&mut self, last_seq: u64) {
         let Some(next) = self.next_seq else { return };
-        // What the index covers was synced.
-        let known = last_seq.max(self.evicted).max(self.index.map_or(0, |it| it.totals.last_seq));
+        // A gap that the index has, too, is no news.
+        let has_gap =
+            |index: &&Index| !index.holds(last_seq.saturating_add(1)) && !index.holds(next - 1);
+        let indexed = self.index.filter(has_gap).map_or(0, |index| index.totals.last_seq);
+        let known = last_seq.max(self.evicted).max(indexed);
         let first = (known.saturating_add(1)..next).find(|seq| !self.tombstones.contains(*seq));
         self.out.unexplained.extend(first.map(|first| first..=next - 1));
     }

@@ -108,6 +108,15 @@ pub fn propose_update(
     };
     cluster.meta.check_and_decide(read, check, |table, new| {
         let known = table.get(&account.account.name, name).ok_or(errors::STREAM_NOT_FOUND)?;
+        // The update would end the restore, and leave the stream on the server that takes the archive.
+        if known.stream.restore.is_some()
+            && known.stream.group.peers.len() == 1
+            && known.stream.replicas() > 1
+        {
+            return Err(errors::stream_update(
+                "stream is being restored, wait for that or delete it",
+            ));
+        }
         let old = &known.stream.config;
         let consumers = known.consumers.iter().map(|(name, one)| (&**name, &*one.config));
         stream_config::check_consumers(old, &new, consumers)?;

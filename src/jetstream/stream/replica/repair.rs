@@ -9,6 +9,7 @@ use super::{Entry, Replica};
 use crate::jetstream::context::Context;
 use crate::jetstream::group::{Group, Transition};
 use crate::jetstream::stream::{Store, Stream};
+use crate::model::RetentionPolicy;
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::file::recover::{Damage, Recovered, Remedy};
 use crate::store::stream::{Filter, StoreError, StoredMessage};
@@ -62,6 +63,19 @@ fn logged_seqs(group: &Group) -> Vec<u64> {
         body.message(&mut Vec::new()).filter(|it| !it.subject.is_empty())?.last_seq.checked_add(1)
     });
     seqs.collect()
+}
+
+/// Whether a message of which the store has no trace is in the snapshot, and should still exist.
+fn is_lost(stream: &Stream, snapshot: &EncodedStreamState, seq: u64) -> bool {
+    let config = stream.config();
+    let keeps_all = config.retention == RetentionPolicy::Limits
+        && !config.allow_msg_ttl
+        && [config.max_age.0, config.max_msgs, config.max_bytes, config.max_msgs_per_subject]
+            .iter()
+            .all(|max| *max <= 0);
+    (keeps_all || seq > stream.state().first_seq)
+        && (snapshot.first_seq..=snapshot.last_seq).contains(&seq)
+        && !snapshot.deleted.iter().any(|block| block.contains(seq))
 }
 
 fn is_damage(error: &StoreError) -> bool {
@@ -173,7 +187,7 @@ impl Replica {
     }
 
     /// Has the log repeat the messages that may be lost between two blocks. If they were deleted, it
-    /// deletes them again. Those of the snapshot were synced, so they are not lost.
+    /// deletes them again. Only the leader has those of the snapshot.
     fn check_unexplained(&self, stream: &Arc<Stream>) -> Option<()> {
         let gaps = match &mut stream.lock().store {
             Store::File(store) => store.take_unexplained(),
@@ -184,7 +198,17 @@ impl Replica {
         }
         let group = self.group_for_replay(stream)?;
         let covered = match group.saved_snapshot() {
-            Some(snapshot) => EncodedStreamState::decode(&snapshot.data).ok()?.last_seq,
+            Some(snapshot) => {
+                let state = EncodedStreamState::decode(&snapshot.data).ok()?;
+                let lost =
+                    gaps.iter().map(|gap| *gap.start()).find(|seq| is_lost(stream, &state, *seq));
+                if let Some(first) = lost.filter(|_| self.has_peers()) {
+                    mark(&stream.ctx, &stream.dir()?, first);
+                    self.lifecycle.apply(Transition::FindDamage);
+                    return None;
+                }
+                state.last_seq
+            }
             None => logged_seqs(&group).first()? - 1,
         };
         let sound = covered.max(gaps.iter().find(|gap| *gap.end() > covered)?.start() - 1);
