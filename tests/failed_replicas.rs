@@ -173,6 +173,27 @@ impl Cluster {
         self.world.sleep(SETTLE).await;
     }
 
+    /// Sends a text, and waits until all replicas have applied it.
+    async fn send(&self, text: &str) {
+        let socket = self.client.env().net().connect("n0", 4222).await.unwrap();
+        socket.write_all(text.as_bytes()).await.unwrap();
+        self.world.sleep(1500 * MILLI).await;
+    }
+
+    /// Creates a stream with records of 10,000 bytes: three in one block, and two in the next.
+    async fn fill_two_blocks(&self) {
+        let config = json!({"name": "S", "num_replicas": 3, "max_bytes": 100_000});
+        self.ask("$JS.API.STREAM.CREATE.S", config).await;
+        self.send(&format!("PUB S 9969\r\n{}\r\n", "x".repeat(9969)).repeat(5)).await;
+    }
+
+    /// A restart that leaves snapshots and indexes.
+    async fn restart_cleanly(&mut self, at: usize) {
+        let (process, server) = self.servers[at].clone();
+        within(&process, async move { server.shutdown().await }).await;
+        self.restart(at).await;
+    }
+
     /// Restarts a server, which must heal the cluster.
     async fn restart(&mut self, at: usize) {
         self.servers[at].0.die(Death::Kill);
@@ -665,19 +686,11 @@ fn a_deleted_restore_leaves_its_successor_alone() {
 #[test]
 fn a_replica_gets_back_the_end_that_a_block_has_lost() {
     let block = Path::new("/data/jetstream/$G/streams/S/msgs/1.blk");
-    // Each record has 10,000 bytes, so a block has three.
     for (len, has_snapshot) in [(20_000, false), (0, false), (20_000, true)] {
         with_cluster(async move |cluster| {
-            let config = json!({"name": "S", "num_replicas": 3, "max_bytes": 100_000});
-            cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
-            let message = format!("PUB S 9969\r\n{}\r\n", "x".repeat(9969));
-            let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
-            socket.write_all(message.repeat(5).as_bytes()).await.unwrap();
-            cluster.world.sleep(1500 * MILLI).await;
+            cluster.fill_two_blocks().await;
             if has_snapshot {
-                let (process, server) = cluster.servers[1].clone();
-                within(&process, async move { server.shutdown().await }).await;
-                cluster.restart(1).await;
+                cluster.restart_cleanly(1).await;
                 cluster.publish().await;
             }
             let (process, host) = (&cluster.servers[1].0, cluster.servers[1].0.host());
@@ -700,5 +713,31 @@ fn the_table_replaces_the_damaged_configuration_of_an_only_copy() {
         disk.flip_bit(Path::new("/data/jetstream/$G/streams/S/meta.inf"), 0).unwrap();
         cluster.restart(at).await;
         assert_eq!(cluster.publish().await, Some(2));
+    });
+}
+
+#[test]
+fn blocks_that_upstream_has_compacted_are_no_damage() {
+    let dir = Path::new("/data/jetstream/$G/streams/S/msgs");
+    with_cluster(async move |cluster| {
+        cluster.fill_two_blocks().await;
+        for at in 0..3 {
+            cluster.restart_cleanly(at).await;
+        }
+        let delete = r#"{"seq":3,"no_erase":true}"#;
+        cluster.send(&format!("PUB $JS.API.STREAM.MSG.DELETE.S r 25\r\n{delete}\r\n")).await;
+        cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+        for at in 0..3 {
+            // The message and its tombstone are gone.
+            let host = cluster.servers[at].0.host().clone();
+            for block in ["1.blk", "2.blk"] {
+                host.disk().truncate(&dir.join(block), 20_000).unwrap();
+            }
+            let process = host.start();
+            process.env().fs().remove_file(&dir.join("index.db")).unwrap();
+            cluster.servers[at] = start(process).await;
+        }
+        cluster.world.sleep(SETTLE).await;
+        assert_eq!(cluster.publish().await, Some(6));
     });
 }

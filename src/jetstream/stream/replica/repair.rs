@@ -9,7 +9,7 @@ use super::{Entry, Replica};
 use crate::jetstream::context::Context;
 use crate::jetstream::group::{Group, Transition};
 use crate::jetstream::stream::{Store, Stream};
-use crate::model::RetentionPolicy;
+use crate::model::{RetentionPolicy, StreamConfig};
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::file::recover::{Damage, Recovered, Remedy};
 use crate::store::stream::{Filter, StoreError, StoredMessage};
@@ -65,15 +65,26 @@ fn logged_seqs(group: &Group) -> Vec<u64> {
     seqs.collect()
 }
 
-/// Whether a message of which the store has no trace is in the snapshot, and should still exist.
-fn is_lost(stream: &Stream, snapshot: &EncodedStreamState, seq: u64) -> bool {
+/// Whether others than the oldest messages may have been deleted since the snapshot. Upstream and
+/// earlier releases compact those without a trace, and if all replicas took that for damage, none
+/// could lead.
+fn may_have_deleted(config: &StreamConfig, group: &Group) -> bool {
+    let deletes =
+        |data: &[u8]| matches!(Entry::decode(data), Some(Entry::Purge(_) | Entry::Delete(_)));
+    let entries = group.entries();
+    let mut items = entries.iter().flat_map(AppendEntry::entries);
+    config.retention != RetentionPolicy::Limits
+        || config.max_msgs_per_subject > 0
+        || config.allow_msg_ttl
+        || config.allow_rollup_hdrs
+        || items.any(|item| item.kind == EntryKind::Normal && deletes(item.data))
+}
+
+/// Whether a message is in the snapshot, and no limit has evicted it since.
+fn is_expected(stream: &Stream, snapshot: &EncodedStreamState, seq: u64) -> bool {
     let config = stream.config();
-    let keeps_all = config.retention == RetentionPolicy::Limits
-        && !config.allow_msg_ttl
-        && [config.max_age.0, config.max_msgs, config.max_bytes, config.max_msgs_per_subject]
-            .iter()
-            .all(|max| *max <= 0);
-    (keeps_all || seq > stream.state().first_seq)
+    let evicts = config.max_age.0 > 0 || config.max_msgs > 0 || config.max_bytes > 0;
+    (!evicts || seq > stream.state().first_seq)
         && (snapshot.first_seq..=snapshot.last_seq).contains(&seq)
         && !snapshot.deleted.iter().any(|block| block.contains(seq))
 }
@@ -200,9 +211,14 @@ impl Replica {
         let covered = match group.saved_snapshot() {
             Some(snapshot) => {
                 let state = EncodedStreamState::decode(&snapshot.data).ok()?;
-                let lost =
-                    gaps.iter().map(|gap| *gap.start()).find(|seq| is_lost(stream, &state, *seq));
-                if let Some(first) = lost.filter(|_| self.has_peers()) {
+                let lost = gaps
+                    .iter()
+                    .map(|gap| *gap.start())
+                    .find(|seq| is_expected(stream, &state, *seq));
+                if let Some(first) = lost
+                    && self.has_peers()
+                    && !may_have_deleted(&stream.config(), &group)
+                {
                     mark(&stream.ctx, &stream.dir()?, first);
                     self.lifecycle.apply(Transition::FindDamage);
                     return None;
