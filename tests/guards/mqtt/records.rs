@@ -76,8 +76,8 @@ fn empty_consumers_in_a_record_take_little_memory() {
 fn a_record_brings_no_more_consumers_than_a_session_may_have() {
     let broker = Broker::start(&format!("{USERS}\nmax_payload: 8MB"));
     broker.device("first", "all");
-    let config = json!({"durable_name": "d", "deliver_subject": "$MQTT.sub.i"});
-    let cons = (0..16_400).map(|n| (n.to_string(), config.clone())).collect();
+    let config = |n| json!({"durable_name": format!("d{n}"), "deliver_subject": "$MQTT.sub.i"});
+    let cons = (0..16_400).map(|n| (n.to_string(), config(n))).collect();
     continue_session(&broker, "all", json!({}), Value::Object(cons));
     assert_eq!(stored_record(&broker)["cons"].as_object().unwrap().len(), 16_384);
 }
