@@ -114,8 +114,10 @@ impl Consumer {
         };
         let stream = self.stream.upgrade().filter(|_| Some(seq) <= recovered);
         stream.is_some_and(|stream| {
-            let first = stream.first_new_seq(stream.lock().store.get_mut());
-            first.is_some_and(|first| first <= seq)
+            let mut state = stream.lock();
+            let store = state.store.get_mut();
+            // A sequence beyond the store may belong to a new message that is not committed yet.
+            seq > store.last_seq() || stream.first_new_seq(store).is_some_and(|first| first <= seq)
         })
     }
 }
