@@ -81,7 +81,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     if let Mode::Clustered(cluster) = &call.mode {
         return propose_delete(cluster, call, &name);
     }
-    call.account.delete_stream(&name)?;
+    open::delete_stream(call.account, &name)?;
     success()
 }
 

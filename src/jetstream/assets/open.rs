@@ -1,4 +1,4 @@
-//! Creates streams, and opens those on disk with their consumers.
+//! Creates and deletes streams, and opens those on disk with their consumers.
 
 use crate::base::text::comma;
 use crate::jetstream::consumer::StreamExt;
@@ -7,13 +7,15 @@ use crate::jetstream::events::Action;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::offline::{self, Offline};
 use crate::jetstream::plan::stream_config::{self, Creation};
-use crate::jetstream::stream::configure::is_leftover;
+use crate::jetstream::stream::configure::{is_leftover, remove_folder};
 use crate::jetstream::stream::{JsAccount, Store, Stream};
-use crate::model::{ConsumerConfig, FileConsumerInfo, FileStreamInfo, StreamConfig, Time};
+use crate::model::{
+    ConsumerConfig, FileConsumerInfo, FileStreamInfo, StorageType, StreamConfig, Time,
+};
 use crate::store::file::{files, layout};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Opens the streams that are on disk. Blocks.
@@ -81,6 +83,9 @@ pub fn create_stream(
         Creation::Same => js.stream(&name),
         Creation::New(config) => {
             js.check_beside_restores(&config)?;
+            if config.storage == StorageType::File && has_damaged_config(js, &name) {
+                clear_damaged_config(js, &name);
+            }
             let stream = create(js, *config, Time::from_unix_ns(js.ctx.now_ns()))?;
             js.streams.lock().insert(name, stream.clone());
             stream.start_consumers();
@@ -88,6 +93,30 @@ pub fn create_stream(
             Ok(stream)
         }
     }
+}
+
+/// Deletes a single server's stream, also one that a damaged configuration has kept closed. Blocks.
+///
+/// # Errors
+/// If the stream does not exist, or on an I/O error.
+pub fn delete_stream(js: &JsAccount, name: &str) -> Result<(), ApiError> {
+    match has_damaged_config(js, name) {
+        true => remove_folder(&js.ctx, &js.dir().join(name)).map_err(errors::stream_delete),
+        false => js.delete_stream(name),
+    }
+}
+
+/// Whether a folder that no stream uses has a configuration that does not match its checksum. Blocks.
+fn has_damaged_config(js: &JsAccount, name: &str) -> bool {
+    let (fs, dir) = (js.ctx.hub.env.fs(), js.dir().join(name));
+    // A client's name may be a path, or differ from a folder's in a case that the disk ignores.
+    let is_named = |found: &PathBuf| found.file_name() == Some(name.as_ref());
+    is_named(&dir)
+        && !js.uses_folder(name)
+        && js.offline_stream(name).is_none()
+        && files::meta(fs, &dir, name, name, js.ctx.keys(&js.account.name).as_deref())
+            .is_ok_and(|meta| !meta.sum_matches)
+        && fs.read_dir(&js.dir()).is_ok_and(|found| found.iter().any(is_named))
 }
 
 /// Creates a stream from a validated configuration. Blocks.

@@ -14,6 +14,7 @@ use crate::jetstream::plan::placement::group_name;
 use crate::jetstream::plan::stream_config::check_new;
 use crate::jetstream::plan::table::{Change, Table};
 use crate::jetstream::stream::JsAccount;
+use crate::jetstream::stream::configure::remove_folder;
 use crate::model::StreamConfig;
 use crate::store::file::layout;
 use std::collections::BTreeSet;
@@ -71,13 +72,9 @@ impl Assets {
         if !is_deleted {
             return self.set_aside(account, dir);
         }
-        let (fs, log, name) = (self.ctx.hub.env.fs(), &self.ctx.hub.log, name_of(dir));
+        let (log, name) = (&self.ctx.hub.log, name_of(dir));
         log.info(format_args!("Removing '{account} > {name}', which the cluster has deleted"));
-        // A crash must not leave a part of the folder under its name.
-        let leftover = dir.with_file_name(format!(".deleted.{}", self.ctx.now_ns()));
-        fs.rename(dir, &leftover)?;
-        dir.parent().map_or(Ok(()), |parent| fs.sync_dir(parent))?;
-        fs.remove_dir_all(&leftover)
+        remove_folder(&self.ctx, dir)
     }
 
     /// Discards the folder of a purged stream whose account has no JetStream here. The next sweep

@@ -1,6 +1,7 @@
 //! The streams of one account.
 
 use super::Stream;
+use super::configure::remove_folder;
 use super::transfers::Transfers;
 use crate::base::lock::{Mutex, Rank};
 use crate::config::accounts::AccountJetStream;
@@ -113,7 +114,7 @@ impl JsAccount {
     /// If the stream does not exist, or on an I/O error.
     pub fn delete_stream(&self, name: &str) -> Result<(), ApiError> {
         if self.end_offline(name) {
-            return match self.ctx.hub.env.fs().remove_dir_all(&self.dir().join(name)) {
+            return match remove_folder(&self.ctx, &self.dir().join(name)) {
                 Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(errors::stream_delete(e)),
                 _ => Ok(()),
             };

@@ -1,17 +1,29 @@
 //! Checks the configurations of the streams of an account.
 
 use super::JsAccount;
+use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::stream_config::{self, Setting};
 use crate::jetstream::reservations::Capacities;
 use crate::model::StreamConfig;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 /// A leading dot marks a stream that a server had begun to create, restore or delete.
 pub(in crate::jetstream) fn is_leftover(dir: &Path) -> bool {
     dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
+/// Removes the folder of a stream or log that is not open. A crash leaves all of it under its name,
+/// or nothing. Blocks.
+pub(in crate::jetstream) fn remove_folder(ctx: &Context, dir: &Path) -> io::Result<()> {
+    let fs = ctx.hub.env.fs();
+    let leftover = dir.with_file_name(format!(".deleted.{}", ctx.now_ns()));
+    fs.rename(dir, &leftover)?;
+    dir.parent().map_or(Ok(()), |parent| fs.sync_dir(parent))?;
+    fs.remove_dir_all(&leftover)
 }
 
 impl JsAccount {
