@@ -11,6 +11,9 @@ use std::path::PathBuf;
 crate::cases! {
     "server/jetstream_test.go",
     wire without_a_configuration => ["TestJetStreamMetaDataFailOnKernelFault"],
+    wire a_stream_with_a_damaged_configuration_is_created_again => [],
+    better a_stream_with_a_damaged_configuration_is_deleted => "stream-config-damaged",
+    wire a_deletion_takes_no_path_for_a_name => [],
     wire without_a_block => ["TestJetStreamMsgBlkFailOnKernelFault"],
     wire cut_at_the_end => [
         "TestJetStreamRecoversStreamFirstSeqWhenNotEmpty",
@@ -76,6 +79,47 @@ async fn without_a_configuration(cx: Cx) {
     let mut js = Js::new(&server).await;
     assert_eq!(js.extent("S").await, [10, 1, 10]);
     assert_eq!(js.stored("S", 10).await.expect("a message").payload, "10");
+}
+
+/// Leaves a stream with ten messages and a part of its configuration.
+async fn with_damaged_configuration(cx: &Cx) {
+    let mut server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({})).await;
+    publish(&mut js, "S", 10).await;
+    server.stop().await;
+    cut(&folder(cx, "S").join("meta.inf"), 20);
+}
+
+async fn a_stream_with_a_damaged_configuration_is_created_again(cx: Cx) {
+    crate::exercises!("gap_areas", "1.4");
+    with_damaged_configuration(&cx).await;
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({})).await;
+    assert_eq!(js.extent("S").await, [10, 1, 10]);
+    assert_eq!(server.get("/healthz").await.status, 200);
+}
+
+async fn a_stream_with_a_damaged_configuration_is_deleted(cx: Cx) {
+    with_damaged_configuration(&cx).await;
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    let refusal = error(&js.try_ask("STREAM.DELETE.S", Value::Null).await);
+    assert_eq!(refusal.as_deref(), cx.on_upstream().then_some("10059 stream not found"));
+    assert_eq!(folder(&cx, "S").exists(), cx.on_upstream());
+}
+
+async fn a_deletion_takes_no_path_for_a_name(cx: Cx) {
+    crate::exercises!("gap_areas", "1.4");
+    let consumers = with_interest(&cx).await;
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    for name in ["S/", "S/obs/C"] {
+        let refusal = error(&js.try_ask(&format!("STREAM.DELETE.{name}"), Value::Null).await);
+        assert_eq!(refusal.as_deref(), Some("10059 stream not found"), "{name}");
+    }
+    assert!(consumers.join("C/meta.inf").exists());
 }
 
 async fn without_a_block(cx: Cx) {
