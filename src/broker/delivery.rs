@@ -14,6 +14,7 @@ use super::routed::Address;
 use super::service::{Arrival, Hears, Sender};
 use super::sub::Subscription;
 use super::trace::{HOP, untraced};
+use crate::auth::users::CALLOUT_SUBJECT;
 use crate::base::limits::OUTPUT_PER_WRITE;
 use crate::base::long_step;
 use crate::wire::headers;
@@ -243,6 +244,12 @@ impl<'a> Delivery<'a> {
             if !may_drop && self.endpoint.out.is_jammed() && self.drops_replication(message) {
                 continue;
             }
+            if self.endpoint.kind.is_leaf_link()
+                && self.endpoint.out.is_half_full()
+                && self.drops_on_leaf_link(message)
+            {
+                continue;
+            }
             // A consumer's delivery is addressed to its deliver subject, not its stored one.
             let to = match self.sent_to[note.result as usize] {
                 0 => deliver_as,
@@ -308,6 +315,18 @@ impl<'a> Delivery<'a> {
                 || self.source.reply(message).starts_with(b"$JSC.ACK."));
         if drops {
             self.by.hub.warn_dropped(&self.by.scope.account.name, Dropped::Overflow);
+        }
+        drops
+    }
+
+    /// Whether a leaf link that is far behind drops this message. Other accounts and strangers cause
+    /// the system account's messages and a callout's requests, and must not close a link with them.
+    #[cold]
+    fn drops_on_leaf_link(&self, message: &Message) -> bool {
+        let account = self.by.scope.account;
+        let drops = account.is_system || self.source.subject(message) == CALLOUT_SUBJECT.as_bytes();
+        if drops {
+            self.by.hub.warn_dropped(&account.name, Dropped::LeafOverflow);
         }
         drops
     }

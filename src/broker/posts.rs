@@ -88,6 +88,8 @@ pub(super) enum Dropped {
     Huge,
     #[error("a route or gateway is too far behind")]
     Overflow,
+    #[error("a leaf connection is too far behind")]
+    LeafOverflow,
     #[error("one batch of messages caused too many others")]
     TooMany,
     #[error("streams republish or accounts import it in a cycle")]

@@ -17,7 +17,10 @@ pub struct SlowLink(ArcSwapOption<Weak<Endpoint>>);
 
 impl SlowLink {
     pub(super) fn set(&self, link: &Arc<Endpoint>) {
-        self.0.store(Some(Arc::new(Arc::downgrade(link))));
+        // A link with a mere backlog must not hide a congested one.
+        if link.is_congested() || !self.get().is_some_and(|known| known.is_congested()) {
+            self.0.store(Some(Arc::new(Arc::downgrade(link))));
+        }
     }
 
     /// The link, if it still has more than `max_pending` unwritten.
@@ -49,6 +52,11 @@ impl Outbound {
     /// See [`Endpoint::is_congested`].
     pub(super) fn is_congested(&self) -> bool {
         self.pending() > self.congested_at()
+    }
+
+    /// Whether half as much is unwritten as closes a leaf connection. The largest message still fits.
+    pub(super) fn is_half_full(&self) -> bool {
+        self.pending() > self.congested_at() / 2
     }
 
     /// See [`LINK_OVERFLOWS`].

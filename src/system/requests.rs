@@ -6,7 +6,7 @@ use super::inbox::INBOX;
 use super::message::{Body, Encoding, Message};
 use super::parameters::{self as form, Form, Parameters};
 use super::queues::{Job, Lane};
-use super::subscribers::NSUBS;
+use super::subscribers::{NSUBS, counted_account};
 use crate::base::json;
 use crate::base::limits::SYSTEM_DOCUMENT_MAX;
 use crate::broker;
@@ -174,7 +174,10 @@ impl Request {
             Some(request.asker.clone())
         } else if request.reply.starts_with(INBOX.as_bytes()) {
             // Another server passes on the request of an account.
-            request.route()?.1.map(str::to_owned)
+            match request.route()? {
+                ((_, Kind::LocalSubscribers, _), _) => Some(counted_account(&request.payload)?),
+                (_, account) => account.map(str::to_owned),
+            }
         } else {
             None
         };

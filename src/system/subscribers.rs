@@ -59,6 +59,11 @@ impl Query {
     }
 }
 
+/// The account whose subscriptions a request on [`NSUBS`] counts.
+pub(super) fn counted_account(payload: &[u8]) -> Option<String> {
+    json::from_slice::<Query>(payload).ok().map(|query| query.acc)
+}
+
 fn number(count: usize) -> Body {
     Body::Plain(count.to_string().into_bytes())
 }

@@ -1,6 +1,6 @@
 //! What the server answers to an account fits its connections and the routes that all share.
 
-use crate::kit::{ACCOUNTS, Client, Server, cluster, eventually};
+use crate::kit::{ACCOUNTS, Client, Server, cluster, eventually, free_port};
 use nats_server::broker::hash::Seed;
 use nats_server::broker::{Account, Post, Posts};
 use rustix::process::Signal;
@@ -141,4 +141,44 @@ fn events_of_connections_do_not_close_a_slow_route() {
     for route in servers[0].get("/routez")["routes"].as_array().unwrap() {
         assert!(route["pending_size"].as_u64().unwrap() < 270 << 20, "{route}");
     }
+}
+
+#[test]
+fn requests_of_an_account_do_not_close_a_leaf_link_of_the_system_account() {
+    let port = free_port();
+    let listener = format!("leafnodes {{ listen: 127.0.0.1:{port}, compression: off }}");
+    let hub = Server::start(&format!("{ACCOUNTS}write_deadline: 10m\n{listener}"));
+    let remote = format!("{{url: 'nats://sys:sys@127.0.0.1:{port}', account: SYS}}");
+    let mut leaf =
+        Server::stopped("leaf", &format!("{ACCOUNTS}leafnodes {{ remotes: [{remote}] }}"));
+    leaf.run();
+    let (mut client, mut far) = (hub.client("a"), leaf.client("sys"));
+    let requests = far.subscribe("$SYS.REQ.ACCOUNT.A.CONNZ");
+    eventually("requests reach the leaf node", || {
+        client.request(CONNZ, "", "");
+        far.drain(requests).pop()
+    });
+    leaf.signal(Signal::STOP);
+    let payload = "x".repeat(1_000_000);
+    for _ in 0..300 {
+        client.request(CONNZ, "", &payload);
+    }
+    assert_eq!(hub.get("/leafz")["leafnodes"], 1);
+    eventually("messages are dropped", || {
+        hub.log().contains("a leaf connection is too far behind").then_some(())
+    });
+}
+
+#[test]
+fn counts_for_an_account_of_another_server_do_not_hold_up_the_system_account() {
+    let server = Server::start(ACCOUNTS);
+    let (mut client, mut system) = (server.client("a"), server.client("sys"));
+    (0..20_000).for_each(|_| _ = client.subscribe("x"));
+    client.flush();
+    let (reply, query) = ("$SYS._INBOX.other.1", r#"{"acc":"A","subject":"x"}"#);
+    let counts = system.subscribe(reply);
+    (0..2000).for_each(|_| system.publish("$SYS.REQ.ACCOUNT.NSUBS", reply, "", query));
+    system.request("$SYS.REQ.SERVER.PING.HEALTHZ", "", "");
+    assert!(system.drain(counts).len() < 2000);
+    assert_eq!(system.next(counts).json(), 20_000);
 }
