@@ -14,7 +14,6 @@ use super::routed::Address;
 use super::service::{Arrival, Hears, Sender};
 use super::sub::Subscription;
 use super::trace::{HOP, untraced};
-use crate::auth::users::CALLOUT_SUBJECT;
 use crate::base::limits::OUTPUT_PER_WRITE;
 use crate::base::long_step;
 use crate::wire::headers;
@@ -245,7 +244,7 @@ impl<'a> Delivery<'a> {
                 continue;
             }
             if self.endpoint.kind.is_leaf_link()
-                && self.endpoint.out.is_half_full()
+                && self.endpoint.out.is_quarter_full()
                 && self.drops_on_leaf_link(message)
             {
                 continue;
@@ -320,11 +319,13 @@ impl<'a> Delivery<'a> {
     }
 
     /// Whether a leaf link that is far behind drops this message. Other accounts and strangers cause
-    /// the system account's messages and a callout's requests, and must not close a link with them.
+    /// those under `$SYS.` and the system account's, and must not close a link with them. Events and
+    /// monitoring go first, so that they cannot crowd out replication and the API.
     #[cold]
     fn drops_on_leaf_link(&self, message: &Message) -> bool {
         let account = self.by.scope.account;
-        let drops = account.is_system || self.source.subject(message) == CALLOUT_SUBJECT.as_bytes();
+        let drops = self.source.subject(message).starts_with(b"$SYS.")
+            || account.is_system && self.endpoint.out.is_half_full();
         if drops {
             self.by.hub.warn_dropped(&account.name, Dropped::LeafOverflow);
         }

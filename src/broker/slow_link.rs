@@ -54,7 +54,12 @@ impl Outbound {
         self.pending() > self.congested_at()
     }
 
-    /// Whether half as much is unwritten as closes a leaf connection. The largest message still fits.
+    /// Whether a quarter as much is unwritten as closes a leaf connection.
+    pub(super) fn is_quarter_full(&self) -> bool {
+        self.pending() > self.congested_at() / 4
+    }
+
+    /// Whether half as much is. The largest message still fits.
     pub(super) fn is_half_full(&self) -> bool {
         self.pending() > self.congested_at() / 2
     }

@@ -246,7 +246,7 @@ impl ClusterApi {
         }
     }
 
-    /// Answers and audits in the system account are never dropped, so a tenant's must not pile up.
+    /// Routes and gateways never drop answers and audits, so those for a tenant must not pile up.
     async fn await_system_links(&self) {
         let ctx = &self.ctx;
         while ctx.system.as_ref().is_some_and(|system| system.backlogged_link().is_some())
