@@ -30,6 +30,9 @@ const SLOW_CONNECT: Duration = Duration::from_millis(500);
 /// How often a new connection reads a record that another server is working on, and the pause before
 /// each repetition.
 const ATTEMPTS: (usize, Duration) = (40, Duration::from_millis(25));
+/// The pauses, in milliseconds, in which another server may publish a due will. They grow, since the
+/// record is read after each, and may be large.
+const WILL_PAUSES_MS: [u64; 6] = [25, 25, 50, 100, 250, 550];
 
 /// What the server grants, if that is not what the client asked for.
 #[derive(Default)]
@@ -156,13 +159,15 @@ impl Connection {
         connect: &Connect,
         began: Mono,
     ) -> Result<(Arc<Session>, bool), Ended> {
-        let (mut attempts, mut waits) = (1..ATTEMPTS.0, 1..ATTEMPTS.0);
+        let (mut attempts, mut waits) = (1..ATTEMPTS.0, WILL_PAUSES_MS.into_iter());
         let clock = sessions.api.hub.env.clock();
         loop {
             let session = self.find(sessions, &connect.client_id).await?;
             // The will must come once, and before all that this connection publishes.
-            if sessions.is_will_due_elsewhere(&session) && waits.next().is_some() {
-                clock.sleep(ATTEMPTS.1).await;
+            if sessions.is_will_due_elsewhere(&session)
+                && let Some(pause) = waits.next()
+            {
+                clock.sleep(Duration::from_millis(pause)).await;
                 continue;
             }
             if self.has_given_up(began).await {
