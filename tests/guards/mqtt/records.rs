@@ -232,3 +232,18 @@ fn a_record_that_repeats_a_consumer_causes_no_more_requests() {
     let count = nats.drain(requests).len();
     assert!(count < 50, "{count} requests");
 }
+
+#[test]
+fn a_record_whose_will_is_due_elsewhere_is_read_few_times() {
+    let broker = Broker::start(USERS);
+    broker.device("first", "all");
+    let mut nats = broker.client("all");
+    let v5 = json!({"expiry": 0, "left": 1, "will": {"seq": 9, "delay": 0}});
+    let record = json!({"origin": "other", "id": "device", "v5": v5}).to_string();
+    nats.request(&format!("$MQTT.sess.{}", short_hash("device")), "", record);
+    let reads = nats.subscribe("$JS.API.STREAM.MSG.GET.$MQTT_sess");
+    nats.flush();
+    broker.device("device", "all").ping();
+    let count = nats.drain(reads).len();
+    assert!((1..20).contains(&count), "{count} reads");
+}
