@@ -171,8 +171,8 @@ pub const MEASURED_REPLY_MAX: usize = 256;
 pub const CLOSED_NAME_MAX: usize = 1024;
 /// Most bytes that it keeps of a user's JWT with its name and tags. Of a larger one it keeps nothing.
 pub const CLOSED_PROFILE_MAX: usize = 16 * 1024;
-/// Longest text in the options of a request to the system account, and longest subject whose
-/// subscribers it counts, bytes.
+/// Longest text in the options of a request to the system account, and longest subject and queue group
+/// whose subscribers it counts, bytes.
 pub const SYSTEM_REQUEST_TEXT_MAX: usize = 4096;
 /// Largest document in an answer of the system account, bytes. Other accounts get at most
 /// `max_pending`.

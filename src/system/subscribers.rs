@@ -32,9 +32,11 @@ struct Query {
 }
 
 impl Query {
-    /// The subject is compared with each subscription of the account.
-    fn is_too_long(&self) -> bool {
-        self.subject.len() > SYSTEM_REQUEST_TEXT_MAX
+    /// The part that is too long to send to all servers, and to compare with each subscription.
+    fn too_long(&self) -> Option<&'static str> {
+        let queue = self.queue.as_deref().unwrap_or_default().trim_end_matches('=');
+        let parts = [("subject", self.subject.len()), ("queue group", queue.len() * 3 / 4)];
+        parts.into_iter().find(|(_, len)| *len > SYSTEM_REQUEST_TEXT_MAX).map(|(part, _)| part)
     }
 
     /// Counts the matching subscriptions on this server.
@@ -80,8 +82,8 @@ impl System {
             subject: words.next().unwrap_or_default().to_owned(),
             queue: words.next().map(|queue| BASE64.encode(queue.as_bytes())),
         };
-        if query.is_too_long() {
-            let error = format!("subject is longer than {SYSTEM_REQUEST_TEXT_MAX} bytes");
+        if let Some(part) = query.too_long() {
+            let error = format!("{part} is longer than {SYSTEM_REQUEST_TEXT_MAX} bytes");
             return self.answer(request, Body::with_server(&problem(BAD_REQUEST, &error)));
         }
         let (mut total, expected) = (query.count(&account), account.elsewhere.servers());
@@ -106,7 +108,7 @@ impl System {
     pub(super) fn count_here(&self, request: &Request) {
         let Ok(query) = json::from_slice::<Query>(&request.payload) else { return };
         if let Some(account) = self.ctx.accounts.get(&query.acc).filter(|a| a.is_connected()) {
-            let count = if query.is_too_long() { 0 } else { query.count(&account) };
+            let count = if query.too_long().is_some() { 0 } else { query.count(&account) };
             self.answer(request, number(count));
         }
     }

@@ -50,6 +50,16 @@ fn subscribers_of_a_long_subject_are_not_counted() {
 }
 
 #[test]
+fn members_of_a_queue_group_with_a_long_name_are_not_counted() {
+    let server = Server::start(ACCOUNTS);
+    let mut client = server.client("sys");
+    let query = |len| format!("jobs {}", "x".repeat(len));
+    let mut count = |len| client.request("$SYS.DEBUG.SUBSCRIBERS", "", query(len)).json();
+    assert_eq!(count(4096), 0);
+    assert_eq!(count(4097)["error"]["description"], "queue group is longer than 4096 bytes");
+}
+
+#[test]
 fn answers_do_not_pile_up_on_a_slow_route() {
     let servers = cluster(2, &format!("{ACCOUNTS}max_pending: 1MB"));
     let (mut client, mut far) = (subscriber(&servers[0], 100, "x"), servers[1].client("a"));
