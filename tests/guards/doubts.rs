@@ -101,3 +101,30 @@ fn an_only_replica_starts_without_a_meta_leader_and_says_so() {
     let line = "Stream '$G > S' starts without a metadata leader";
     eventually("the start is logged", || host.log().contains(line).then_some(()));
 }
+
+#[test]
+fn a_late_ack_of_a_lost_message_does_not_remove_its_successor() {
+    let mut servers = cluster(3, JETSTREAM);
+    let mut client = servers[0].client("");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "retention": "workqueue"}));
+    let consumer = json!({"durable_name": "c", "ack_policy": "explicit", "ack_wait": 1u64 << 42});
+    client.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": consumer}));
+    client.request("S", "", "old");
+    let late_ack = client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1").reply;
+
+    let messages = |server: &Server| server.store().join("jetstream/$G/streams/S/msgs");
+    let host = servers.iter_mut().find(|server| messages(server).exists()).unwrap();
+    host.stop();
+    fs::remove_dir_all(messages(host)).unwrap();
+    host.run();
+    await_health(host, "");
+
+    let mut client = host.client("");
+    let (inbox, sid) = client.inbox();
+    // In one write, so that the consumer gets no turn between them.
+    client.send(format!("PUB S {inbox} 3\r\nnew\r\nPUB {late_ack} 0\r\n\r\n"));
+    assert_eq!(client.next(sid).json()["seq"], 1);
+    client.flush();
+    assert_eq!(client.api_ok("STREAM.INFO.S", &Value::Null)["state"]["messages"], 1);
+    assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1").body, b"new");
+}

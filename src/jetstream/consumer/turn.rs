@@ -176,7 +176,11 @@ impl Consumer {
         state: &mut State,
         posts: &mut Posts,
     ) {
-        let done = state.core.take_done();
+        let mut done = state.core.take_done();
+        if let Some(recovered) = state.recovered_seq {
+            // An ack from before a power cut must not remove the new message of its sequence.
+            done.retain(|seq| *seq > recovered || !stream.may_be_new(*seq));
+        }
         if !done.is_empty() {
             posts.later(Arc::new(retention::Done::new(stream, self, done)));
         }

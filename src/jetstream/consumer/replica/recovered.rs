@@ -113,11 +113,6 @@ impl Consumer {
             None => self.state.lock().recovered_seq,
         };
         let stream = self.stream.upgrade().filter(|_| Some(seq) <= recovered);
-        stream.is_some_and(|stream| {
-            let mut state = stream.lock();
-            let store = state.store.get_mut();
-            // A sequence beyond the store may belong to a new message that is not committed yet.
-            seq > store.last_seq() || stream.first_new_seq(store).is_some_and(|first| first <= seq)
-        })
+        stream.is_some_and(|stream| stream.may_be_new(seq))
     }
 }

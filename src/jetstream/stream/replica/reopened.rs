@@ -133,6 +133,14 @@ impl Stream {
         (message.time_ns >= opened.time_ns).then_some(message.seq)
     }
 
+    /// Whether the message with this sequence may have been published after this replica was opened.
+    pub fn may_be_new(&self, seq: u64) -> bool {
+        let mut state = self.lock();
+        let store = state.store.get_mut();
+        // A sequence beyond the store may belong to a new message that is not committed yet.
+        seq > store.last_seq() || self.first_new_seq(store).is_some_and(|first| first <= seq)
+    }
+
     /// Whether consumers must wait, since the store may lack messages or have wrong ones.
     pub fn is_unreliable(&self) -> bool {
         self.replica.load().as_ref().is_some_and(|replica| {
