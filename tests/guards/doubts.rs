@@ -128,3 +128,54 @@ fn a_late_ack_of_a_lost_message_does_not_remove_its_successor() {
     assert_eq!(client.api_ok("STREAM.INFO.S", &Value::Null)["state"]["messages"], 1);
     assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1").body, b"new");
 }
+
+#[test]
+fn a_leader_without_a_meta_leader_keeps_messages_for_consumers_that_it_missed() {
+    let mut servers = cluster(5, JETSTREAM);
+    let stream =
+        json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3, "retention": "interest"});
+    let made = servers[0].client("").api_ok("STREAM.CREATE.S", &stream);
+    let name = |server: &Server| server.get("/varz")["server_name"].to_string();
+    servers.sort_by_cached_key(|server| !made["cluster"].to_string().contains(&name(server)));
+    servers[..3].iter().for_each(|server| await_last_seq(server, 0));
+    servers[0].stop();
+    let config = json!({"durable_name": "c", "ack_policy": "explicit", "filter_subject": "S.c"});
+    let request = json!({"stream_name": "S", "config": config});
+    eventually("the consumer is created", || {
+        servers[1].client("").api("CONSUMER.CREATE.S.c", &request)["error"].is_null().then_some(())
+    });
+    servers[1..].iter_mut().for_each(kill);
+
+    // Two servers are a majority for the stream, but not for the meta group.
+    servers[..2].iter_mut().for_each(Server::run);
+    let leads = |server: &Server| {
+        let stream = &server.get("/jsz?streams=1")["account_details"][0]["stream_detail"][0];
+        stream["cluster"]["leader"] == server.get("/varz")["server_name"]
+    };
+    while eventually("the stream has a leader", || servers[..2].iter().position(leads)) != 0 {
+        // The ack shows that the follower is current, so the stop hands over to it.
+        store(&servers[1], "S.other");
+        servers[1].stop();
+        servers[1].run();
+    }
+    store(&servers[0], "S.c");
+    let last_seq = store(&servers[0], "S.other");
+
+    servers[2..].iter_mut().for_each(Server::run);
+    eventually("only the consumer's message is left", || {
+        let stream = &servers[2].get("/jsz?streams=1")["account_details"][0]["stream_detail"][0];
+        let state = &stream["state"];
+        (state["last_seq"] == last_seq && state["messages"] == 1).then_some(())
+    });
+    let mut client = servers[2].client("");
+    client.await_leader("CONSUMER", "S.c", |name| !name.is_empty());
+    assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1").subject, "S.c");
+}
+
+/// Publishes a message once its stream listens, and returns its sequence.
+fn store(server: &Server, subject: &str) -> u64 {
+    eventually("the message is stored", || {
+        let ack = server.client("").request(subject, "", "");
+        serde_json::from_slice::<Value>(&ack.body).ok()?["seq"].as_u64().filter(|seq| *seq > 0)
+    })
+}

@@ -5,7 +5,9 @@ use crate::broker::service;
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup, StreamAssignment};
 use crate::jetstream::plan::lifecycle::Lifecycle;
 use crate::jetstream::plan::table::{Change, Table};
+use crate::jetstream::plan::table_lease::Contact;
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Node {
     /// The meta group, once it has started.
@@ -58,6 +60,18 @@ impl Node {
         self.meta_group().map(|group| group.status()).is_some_and(|status| {
             status.leader.is_some() && status.is_current && status.applied >= status.last.1
         })
+    }
+
+    /// Whether the table is recent enough to say that a consumer does not exist.
+    pub fn has_recent_table(&self) -> bool {
+        self.meta.lock().lease.holds(self.ctx.hub.env.clock().now())
+    }
+
+    /// The last contact with a meta leader; `None` also if the group stays busy for `wait`.
+    pub fn meta_contact(&self, wait: Duration) -> Option<Contact> {
+        let state = self.meta_group()?.state.lock_within(wait)?;
+        let at = state.core.agreed_with_leader_at(self.ctx.hub.env.clock().now())?;
+        Some(Contact { at, last_index: state.core.last().index })
     }
 
     /// Whether no leader is known.

@@ -36,6 +36,7 @@ use crate::model::StorageType;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Extension, PeerState};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 // What a server subscribes to in the system account, besides the reports in `common::subjects`.
 // Each subject is also the id of its subscription.
@@ -180,12 +181,21 @@ impl Cluster {
             self.ctx.hub.env.clock().sleep(TICK).await;
             self.node.update_peers(|peers| peers.age(TICK));
             self.node.publish_stale_statsz();
+            self.renew_lease(Duration::ZERO);
             let is_due = self.assets.is_sweep_due();
             // Twice in a row, so that a pause in a catch-up is not taken for its end.
             if std::mem::replace(&mut was_due, is_due) && is_due {
                 let assets = self.assets.clone();
                 self.ctx.tasks.blocking_task(async move { assets.sweep().await }).await;
             }
+        }
+    }
+
+    /// Extends the time for which the table is recent. Blocks for at most `wait`.
+    fn renew_lease(&self, wait: Duration) {
+        if let Some(contact) = self.node.meta_contact(wait) {
+            let meta = &mut *self.node.meta.lock();
+            meta.lease.renew(contact, meta.applied);
         }
     }
 

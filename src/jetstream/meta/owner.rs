@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use crate::broker::Posts;
+use crate::jetstream::assets::TICK;
 use crate::jetstream::events::{DomainLeader, ServerRemoved};
 use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
 use crate::jetstream::plan::lifecycle::Lifecycle;
@@ -161,6 +162,7 @@ impl Cluster {
     /// enough. Blocks.
     fn advance(self: &Arc<Self>, index: u64) {
         self.node.meta.lock().applied = index;
+        self.renew_lease(TICK);
         if self.node.meta.lock().is_confirmed() {
             self.assets.open_unconfirmed();
         }

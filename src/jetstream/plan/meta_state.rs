@@ -3,6 +3,7 @@
 use super::assignment::{ConsumerAssignment, StreamAssignment};
 use super::lifecycle::Lifecycle;
 use super::table::{Change, Table};
+use super::table_lease::TableLease;
 use crate::base::limits::{PROPOSAL_COST, UNAPPLIED_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ pub struct MetaState {
     pub lifecycle: Lifecycle,
     /// The last entry that the table includes.
     pub applied: u64,
+    pub lease: TableLease,
     /// Where the latest leader's log ended when this server first heard it, until that is applied.
     pub leader_at: Option<u64>,
     /// The times of creation of the streams that tables have had before the confirmed one.

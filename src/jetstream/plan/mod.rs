@@ -20,6 +20,7 @@
 //! | [`reconcile`] | the meta leader's part in a move or scaling |
 //! | [`stream_config`] | defaults and checks of a stream's configuration |
 //! | [`table`] | the table of all assignments |
+//! | [`table_lease`] | whether this server's copy of it is recent |
 //! | [`table_size`] | the limits of its size |
 
 pub mod assignment;
@@ -40,4 +41,5 @@ pub mod planner;
 pub mod reconcile;
 pub mod stream_config;
 pub mod table;
+pub mod table_lease;
 pub mod table_size;

@@ -25,17 +25,44 @@ const SEARCHES_MAX: usize = 16;
 
 /// Whether the retention policy would keep a new message on this subject.
 pub fn is_wanted(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
+    has_interest(stream, readers, subject, || uninformed_replica(stream).is_some())
+}
+
+/// As [`is_wanted`], for a message that the leader has just stored at `seq`.
+pub fn is_still_wanted(stream: &Stream, readers: &Readers, subject: &[u8], seq: u64) -> bool {
+    has_interest(stream, readers, subject, || defers_from(stream, seq))
+}
+
+/// `is_table_old` is asked before the table, which may catch up in between.
+fn has_interest(
+    stream: &Stream,
+    readers: &Readers,
+    subject: &[u8],
+    is_table_old: impl FnOnce() -> bool,
+) -> bool {
     !drops_unwanted(stream)
         || readers.has_interest(subject)
+        || is_table_old()
         || stream.replica().is_some_and(|replica| replica.has_consumer_for(subject))
 }
 
-/// Puts removals off while the cluster has assigned consumers that are not open here yet, since
+/// The replica of an interest stream, if it may not know all consumers.
+fn uninformed_replica(stream: &Stream) -> Option<Arc<Replica>> {
+    stream.replica().filter(|replica| drops_unwanted(stream) && replica.may_miss_consumers())
+}
+
+/// Keeps the messages from `seq` on while consumers may be unknown. Returns whether it did.
+fn defers_from(stream: &Stream, seq: u64) -> bool {
+    uninformed_replica(stream).inspect(|replica| replica.decide_later_from(seq)).is_some()
+}
+
+/// Puts removals off while the cluster may have consumers that are not open here yet, since
 /// those may need the messages. Returns whether it did.
 fn awaits_consumers(stream: &Stream) -> bool {
     let lacks =
         |replica: &Arc<Replica>| replica.consumer_count() > Some(stream.num_consumers() as u64);
-    stream.replica().filter(lacks).inspect(Replica::enforce_retention_soon).is_some()
+    let waiting = uninformed_replica(stream).or_else(|| stream.replica().filter(lacks));
+    waiting.inspect(Replica::enforce_retention_soon).is_some()
 }
 
 /// Whether messages without an interested consumer are dropped: with interest retention, if all
@@ -162,9 +189,14 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     if !is_queue && !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
+    // Only a search without a budget is sure to reach the end.
+    let undecided =
+        stream.replica().filter(|_| budget == u64::MAX).and_then(|it| it.take_undecided());
     // The consumers of MQTT sessions may have been in memory, and none of them may be back.
     if stream.num_consumers() > 0 || stream.name == "$MQTT_msgs" && !stream.ctx.is_clustered() {
         remove_unneeded(stream, b">", 1, &mut budget);
+    } else if let Some(from) = undecided {
+        remove_unneeded(stream, b">", from, &mut budget);
     }
 }
 
@@ -217,7 +249,11 @@ pub fn remove_unneeded_before(stream: &Arc<Stream>, end: u64) {
 /// Removes the messages that only a deleted consumer with this configuration needed. It needed none
 /// before `from`. Blocks.
 pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64) {
-    if !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
+    if !drops_unwanted(stream)
+        || !stream.leads()
+        || defers_from(stream, 1)
+        || awaits_consumers(stream)
+    {
         return;
     }
     if stream.num_consumers() > 0 {

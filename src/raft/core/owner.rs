@@ -134,6 +134,15 @@ impl Core {
         self.is_current(now) || (self.is_log_current(now) && is_recent)
     }
 
+    /// When the log last agreed with that of a leader, if it still keeps up.
+    pub fn agreed_with_leader_at(&self, now: Mono) -> Option<Mono> {
+        let leader = self.leader.filter(|_| self.is_log_current(now))?;
+        match self.is_leader() {
+            true => self.has_quorum(now).then_some(now),
+            false => self.last_heard(leader),
+        }
+    }
+
     /// Whether the log keeps up with the leader's.
     fn is_log_current(&self, now: Mono) -> bool {
         // While a member is in doubt, the group cannot bear the loss of another one.

@@ -7,6 +7,7 @@ use crate::broker::Posts;
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::{self, PeerInfo};
 use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
+use crate::jetstream::plan::table_lease::TABLE_LEASE;
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::raft::core::Snapshot;
@@ -19,8 +20,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a new consumer waits for its stream's leader. Clients give up after five seconds.
-const STREAM_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a new consumer waits for its stream's leader, which then keeps all messages.
+const STREAM_LEADER_TIMEOUT: Duration = TABLE_LEASE;
 
 /// The committed state of a consumer.
 #[derive(Debug)]

@@ -417,7 +417,7 @@ impl Turn<'_> {
             );
             // The last interested consumer was deleted while the message was in flight.
             if message.wanted == Some(true)
-                && !retention::is_wanted(self.stream, self.readers, &checked.subject)
+                && !retention::is_still_wanted(self.stream, self.readers, &checked.subject, seq)
             {
                 self.propose_removal(seq);
             }

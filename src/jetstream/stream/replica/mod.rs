@@ -76,6 +76,8 @@ pub struct Replica {
     leftover_scan_scheduled: AtomicBool,
     /// The first message, when that search last found that no consumer needs it.
     unneeded_seq: AtomicU64,
+    /// The first message that may be kept only because the table was old; `u64::MAX` for none.
+    undecided_from: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
     direct_check_scheduled: AtomicBool,
     /// The catch-ups that it serves, by peer.
@@ -164,6 +166,7 @@ impl Stream {
             retention_scan_scheduled: AtomicBool::new(false),
             leftover_scan_scheduled: AtomicBool::new(false),
             unneeded_seq: AtomicU64::new(0),
+            undecided_from: AtomicU64::new(u64::MAX),
             direct_check_scheduled: AtomicBool::new(false),
             only_copy: Mutex::new(Rank::Leaf, only_copy::OnlyCopy::default()),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),
@@ -409,6 +412,22 @@ impl Replica {
             |replica| &replica.retention_scan_scheduled,
             |replica| replica.stream.upgrade().iter().for_each(retention::enforce_in_background),
         );
+    }
+
+    /// Whether the other replicas may have consumers that this server has not heard of.
+    pub fn may_miss_consumers(&self) -> bool {
+        self.lifecycle.is_replicated() && self.node().is_some_and(|node| !node.has_recent_table())
+    }
+
+    /// Has the messages from `seq` on checked for interest once all consumers are known.
+    pub fn decide_later_from(self: &Arc<Self>, seq: u64) {
+        self.undecided_from.fetch_min(seq, Ordering::Relaxed);
+        self.enforce_retention_soon();
+    }
+
+    /// Takes the lowest sequence that [`Replica::decide_later_from`] got.
+    pub fn take_undecided(&self) -> Option<u64> {
+        Some(self.undecided_from.swap(u64::MAX, Ordering::Relaxed)).filter(|seq| *seq != u64::MAX)
     }
 
     /// Whether a consumer of this subject is assigned. It may not be open on this server yet.

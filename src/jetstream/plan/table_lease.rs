@@ -1,0 +1,62 @@
+//! How long this server may conclude from its table that a consumer does not exist.
+//!
+//! A stream's leader needs no meta leader, so its table can be of any age.
+
+use crate::base::Mono;
+use std::time::Duration;
+
+/// How long a table stays recent. A new consumer of an interest stream waits as long for a stream's
+/// leader that does not know it. Clients give up after five seconds.
+pub const TABLE_LEASE: Duration = Duration::from_secs(4);
+
+/// A moment at which this server's log agreed with its leader's.
+#[derive(Clone, Copy, Debug)]
+pub struct Contact {
+    pub at: Mono,
+    /// Where the log ended.
+    pub last_index: u64,
+}
+
+/// A contact renews the lease once the table has all its entries.
+#[derive(Debug, Default)]
+pub struct TableLease {
+    until: Mono,
+    /// The oldest contact with unapplied entries. A busy table would never reach the newest.
+    pending: Option<Contact>,
+}
+
+impl TableLease {
+    /// Notes a contact, and that the table has the entries up to `applied`.
+    pub fn renew(&mut self, contact: Contact, applied: u64) {
+        for contact in self.pending.take().into_iter().chain([contact]) {
+            if applied >= contact.last_index {
+                (self.until, self.pending) = (self.until.max(contact.at.after(TABLE_LEASE)), None);
+            } else {
+                self.pending.get_or_insert(contact);
+            }
+        }
+    }
+
+    /// Whether the table is recent.
+    pub fn holds(&self, now: Mono) -> bool {
+        now < self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_contact_counts_from_its_own_time_once_it_is_applied() {
+        let second = |n| Mono::default().after(Duration::from_secs(n));
+        let mut lease = TableLease::default();
+        lease.renew(Contact { at: second(1), last_index: 5 }, 4);
+        assert!(!lease.holds(second(1)));
+        lease.renew(Contact { at: second(2), last_index: 9 }, 5);
+        assert!(lease.holds(second(4)) && !lease.holds(second(5)));
+        // A new leader has cut the log.
+        lease.renew(Contact { at: second(9), last_index: 6 }, 6);
+        assert!(lease.holds(second(12)) && lease.pending.is_none());
+    }
+}
