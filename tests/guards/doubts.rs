@@ -144,7 +144,8 @@ fn a_leader_without_a_meta_leader_keeps_messages_for_consumers_that_it_missed() 
     eventually("the consumer is created", || {
         servers[1].client("").api("CONSUMER.CREATE.S.c", &request)["error"].is_null().then_some(())
     });
-    servers[1..].iter_mut().for_each(kill);
+    servers[2..].iter_mut().for_each(kill);
+    servers[1].stop();
 
     // Two servers are a majority for the stream, but not for the meta group.
     servers[..2].iter_mut().for_each(Server::run);
