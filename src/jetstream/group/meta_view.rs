@@ -1,6 +1,7 @@
 //! What streams, consumers and assets may know of the meta group.
 
 use super::{Group, Node};
+use crate::base::Mono;
 use crate::broker::service;
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup, StreamAssignment};
 use crate::jetstream::plan::lifecycle::Lifecycle;
@@ -62,9 +63,9 @@ impl Node {
         })
     }
 
-    /// Whether the table is recent enough to say that a consumer does not exist.
-    pub fn has_recent_table(&self) -> bool {
-        self.meta.lock().lease.holds(self.ctx.hub.env.clock().now())
+    /// Whether the table was recent at this time, or at a later one.
+    pub fn has_table_of(&self, time: Mono) -> bool {
+        self.meta.lock().lease.reaches(time)
     }
 
     /// The last contact with a meta leader; `None` also if the group stays busy for `wait`.

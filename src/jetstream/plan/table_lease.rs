@@ -1,13 +1,12 @@
-//! How long this server may conclude from its table that a consumer does not exist.
+//! Until when this server's table was recent enough to conclude that a consumer does not exist.
 //!
-//! A stream's leader needs no meta leader, so its table can be of any age.
+//! A stream elects its leader without a meta leader, so that server's table can be of any age.
 
 use crate::base::Mono;
 use std::time::Duration;
 
-/// How long a table stays recent. A new consumer of an interest stream waits as long for a stream's
-/// leader that does not know it. Clients give up after five seconds.
-pub const TABLE_LEASE: Duration = Duration::from_secs(4);
+/// How long a table stays recent. Two heartbeats of the meta leader.
+pub const TABLE_LEASE: Duration = Duration::from_secs(2);
 
 /// A moment at which this server's log agreed with its leader's.
 #[derive(Clone, Copy, Debug)]
@@ -37,9 +36,9 @@ impl TableLease {
         }
     }
 
-    /// Whether the table is recent.
-    pub fn holds(&self, now: Mono) -> bool {
-        now < self.until
+    /// Whether the table was recent at this time, or at a later one.
+    pub fn reaches(&self, time: Mono) -> bool {
+        time < self.until
     }
 }
 
@@ -52,11 +51,11 @@ mod tests {
         let second = |n| Mono::default().after(Duration::from_secs(n));
         let mut lease = TableLease::default();
         lease.renew(Contact { at: second(1), last_index: 5 }, 4);
-        assert!(!lease.holds(second(1)));
+        assert!(!lease.reaches(second(1)));
         lease.renew(Contact { at: second(2), last_index: 9 }, 5);
-        assert!(lease.holds(second(4)) && !lease.holds(second(5)));
+        assert!(lease.reaches(second(2)) && !lease.reaches(second(3)));
         // A new leader has cut the log.
         lease.renew(Contact { at: second(9), last_index: 6 }, 6);
-        assert!(lease.holds(second(12)) && lease.pending.is_none());
+        assert!(lease.reaches(second(10)) && lease.pending.is_none());
     }
 }

@@ -7,7 +7,6 @@ use crate::broker::Posts;
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::{self, PeerInfo};
 use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
-use crate::jetstream::plan::table_lease::TABLE_LEASE;
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::raft::core::Snapshot;
@@ -20,8 +19,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a new consumer waits for its stream's leader, which then keeps all messages.
-const STREAM_LEADER_TIMEOUT: Duration = TABLE_LEASE;
+/// How long a new consumer waits for its stream's leader. Clients give up after five seconds.
+const STREAM_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long it then waits for that leader's answer to a warning.
+const WARNING_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The committed state of a consumer.
 #[derive(Debug)]
@@ -261,6 +262,10 @@ impl Replica {
         let began = clock.now();
         while is_unaware() == Some(true) && clock.now().since(began) < STREAM_LEADER_TIMEOUT {
             clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
+        }
+        let stream = consumer.stream.upgrade().filter(|_| is_unaware() == Some(true));
+        if let Some(replica) = stream.and_then(|stream| stream.replica()) {
+            clock.timeout(WARNING_TIMEOUT, replica.warn_of_new_consumer()).await;
         }
     }
 

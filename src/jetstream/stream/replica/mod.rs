@@ -23,6 +23,7 @@ mod catch_up;
 mod drain;
 pub mod entries;
 mod feed;
+mod known_consumers;
 mod leftovers;
 mod only_copy;
 mod owner;
@@ -45,7 +46,6 @@ use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::model::RetentionPolicy;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Batch, EntryKind, PeerId};
-use crate::store::stream::Filter;
 use arc_swap::ArcSwap;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -78,6 +78,8 @@ pub struct Replica {
     unneeded_seq: AtomicU64,
     /// The first message that may be kept only because the table was old; `u64::MAX` for none.
     undecided_from: AtomicU64,
+    /// See [`Replica::await_table_of`].
+    awaited_table_time: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
     direct_check_scheduled: AtomicBool,
     /// The catch-ups that it serves, by peer.
@@ -167,6 +169,7 @@ impl Stream {
             leftover_scan_scheduled: AtomicBool::new(false),
             unneeded_seq: AtomicU64::new(0),
             undecided_from: AtomicU64::new(u64::MAX),
+            awaited_table_time: AtomicU64::new(0),
             direct_check_scheduled: AtomicBool::new(false),
             only_copy: Mutex::new(Rank::Leaf, only_copy::OnlyCopy::default()),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),
@@ -295,6 +298,7 @@ impl Replica {
         {
             self.propose_snapshot(group, term);
         }
+        self.await_table_of(stream.ctx.hub.env.clock().now());
         // Subscribe first: a client that learns of the leader may publish at once. Its messages
         // wait until the shared state is in the log before them.
         stream.subscribe(&stream.config().subjects);
@@ -412,37 +416,6 @@ impl Replica {
             |replica| &replica.retention_scan_scheduled,
             |replica| replica.stream.upgrade().iter().for_each(retention::enforce_in_background),
         );
-    }
-
-    /// Whether the other replicas may have consumers that this server has not heard of.
-    pub fn may_miss_consumers(&self) -> bool {
-        self.lifecycle.is_replicated() && self.node().is_some_and(|node| !node.has_recent_table())
-    }
-
-    /// Has the messages from `seq` on checked for interest once all consumers are known.
-    pub fn decide_later_from(self: &Arc<Self>, seq: u64) {
-        self.undecided_from.fetch_min(seq, Ordering::Relaxed);
-        self.enforce_retention_soon();
-    }
-
-    /// Takes the lowest sequence that [`Replica::decide_later_from`] got.
-    pub fn take_undecided(&self) -> Option<u64> {
-        Some(self.undecided_from.swap(u64::MAX, Ordering::Relaxed)).filter(|seq| *seq != u64::MAX)
-    }
-
-    /// Whether a consumer of this subject is assigned. It may not be open on this server yet.
-    pub fn has_consumer_for(&self, subject: &[u8]) -> bool {
-        let (Some(node), assignment) = (self.node.upgrade(), self.assignment.load()) else {
-            return true;
-        };
-        let table = node.table();
-        let known = table.get(assignment.account(), &assignment.config.name);
-        let matches = |filter: &String| Filter::of(filter.as_bytes()).matches(subject);
-        let mut consumers = known.into_iter().flat_map(|known| known.consumers.values());
-        consumers.any(|consumer| match &consumer.config.filter_subjects[..] {
-            [] => matches(&consumer.config.filter_subject),
-            filters => filters.iter().any(matches),
-        })
     }
 
     /// Soon rechecks which direct gets this replica serves.

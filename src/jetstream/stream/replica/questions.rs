@@ -1,10 +1,12 @@
 //! Answers other servers' requests for a stream's information and for catch-ups.
 
 use super::Replica;
+use super::known_consumers::NEW_CONSUMER;
 use crate::base::json;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Posts, Service, Subscription};
 use crate::jetstream::common::questions::Question;
+use crate::jetstream::plan::table_lease::TABLE_LEASE;
 use std::sync::Arc;
 
 const INFO: &[u8] = b"info";
@@ -33,8 +35,13 @@ impl Replica {
         let (Some(stream), Some(node)) = (self.stream.upgrade(), self.node.upgrade()) else {
             return;
         };
+        let request = json::parse(request).unwrap_or_default();
+        if request[NEW_CONSUMER] == true {
+            // Only a later contact with the meta leader has a lease that lasts so long.
+            self.await_table_of(stream.ctx.hub.env.clock().now().after(TABLE_LEASE));
+        }
         // An upstream leader asks every replica for its state before it hands a moving stream over.
-        if json::parse(request).is_ok_and(|request| request["state"] == true) {
+        if request["state"] == true {
             let answer = serde_json::json!({"peer": node.id.to_string(), "state": stream.state()});
             return node.send(&to, b"", &json::compact(&answer));
         }

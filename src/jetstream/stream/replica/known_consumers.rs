@@ -1,0 +1,59 @@
+//! Whether a replica knows all consumers of its stream, so that it may drop what none of them needs.
+//!
+//! A new leader does once its table has been recent. From then on it needs no meta leader: a new
+//! consumer is confirmed only after the leader runs it, or was warned of it.
+
+use super::Replica;
+use crate::base::{Mono, json};
+use crate::store::stream::Filter;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The field of an info request that makes it such a warning.
+pub(super) const NEW_CONSUMER: &str = "new_consumer";
+
+impl Replica {
+    /// Drops no message until the table's lease reaches `time`.
+    pub(super) fn await_table_of(&self, time: Mono) {
+        self.awaited_table_time.fetch_max(time.0, Ordering::Relaxed);
+    }
+
+    /// Warns all replicas of a consumer that their tables may lack, and waits for the leader's answer.
+    pub async fn warn_of_new_consumer(&self) {
+        let (Some(node), assignment) = (self.node(), self.assignment()) else { return };
+        let subject = format!("$JSC.SI.{}.{}", assignment.account(), assignment.config.name);
+        node.request(subject, &json::compact(&serde_json::json!({NEW_CONSUMER: true}))).await;
+    }
+
+    /// Whether the other replicas may have consumers that this server has not heard of.
+    pub fn may_miss_consumers(&self) -> bool {
+        let time = Mono(self.awaited_table_time.load(Ordering::Relaxed));
+        self.lifecycle.is_replicated() && self.node().is_some_and(|node| !node.has_table_of(time))
+    }
+
+    /// Has the messages from `seq` on checked for interest once all consumers are known.
+    pub fn decide_later_from(self: &Arc<Self>, seq: u64) {
+        self.undecided_from.fetch_min(seq, Ordering::Relaxed);
+        self.enforce_retention_soon();
+    }
+
+    /// Takes the lowest sequence that [`Replica::decide_later_from`] got.
+    pub fn take_undecided(&self) -> Option<u64> {
+        Some(self.undecided_from.swap(u64::MAX, Ordering::Relaxed)).filter(|seq| *seq != u64::MAX)
+    }
+
+    /// Whether a consumer of this subject is assigned. It may not be open on this server yet.
+    pub fn has_consumer_for(&self, subject: &[u8]) -> bool {
+        let (Some(node), assignment) = (self.node.upgrade(), self.assignment.load()) else {
+            return true;
+        };
+        let table = node.table();
+        let known = table.get(assignment.account(), &assignment.config.name);
+        let matches = |filter: &String| Filter::of(filter.as_bytes()).matches(subject);
+        let mut consumers = known.into_iter().flat_map(|known| known.consumers.values());
+        consumers.any(|consumer| match &consumer.config.filter_subjects[..] {
+            [] => matches(&consumer.config.filter_subject),
+            filters => filters.iter().any(matches),
+        })
+    }
+}
