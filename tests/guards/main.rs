@@ -50,6 +50,7 @@ mod leaf_imports;
 
 mod leaf_payload;
 
+mod meta_outages;
 mod mqtt;
 
 mod permissions;

@@ -1,0 +1,86 @@
+//! An interest stream that has a majority while the meta group has none.
+
+use crate::kit::{JETSTREAM, Server, cluster, eventually};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+fn replica(server: &Server) -> Value {
+    server.get("/jsz?streams=1")["account_details"][0]["stream_detail"][0].clone()
+}
+
+fn leads(server: &Server) -> bool {
+    replica(server)["cluster"]["leader"] == server.get("/varz")["server_name"]
+}
+
+/// Five servers, of which the first three have the stream `S`.
+fn interest_stream() -> Vec<Server> {
+    let mut servers = cluster(5, JETSTREAM);
+    let stream =
+        json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3, "retention": "interest"});
+    let made = servers[0].client("").api_ok("STREAM.CREATE.S", &stream);
+    let name = |server: &Server| server.get("/varz")["server_name"].to_string();
+    servers.sort_by_cached_key(|server| !made["cluster"].to_string().contains(&name(server)));
+    let seq = store(&servers[0], "S.other");
+    let is_current = |server| replica(server)["state"]["last_seq"] == seq;
+    eventually("all replicas run", || servers[..3].iter().all(is_current).then_some(()));
+    servers
+}
+
+#[test]
+fn a_leader_that_stays_goes_on_dropping_unwanted_messages() {
+    let mut servers = interest_stream();
+    servers.sort_by_cached_key(|server| !leads(server));
+    servers[2..].iter_mut().for_each(Server::stop);
+    eventually("the meta leader is gone", || {
+        let meta = &servers[0].get("/jsz")["meta_cluster"];
+        meta["leader"].as_str().is_none_or(str::is_empty).then_some(())
+    });
+    // The lease of a former meta leader lasts a little longer.
+    let end = Instant::now() + Duration::from_secs(5);
+    eventually("the lease has ended", || {
+        store(&servers[0], "S.other");
+        assert_eq!(replica(&servers[0])["state"]["messages"], 0);
+        (Instant::now() > end).then_some(())
+    });
+}
+
+#[test]
+fn a_new_leader_keeps_messages_for_consumers_that_it_missed() {
+    let mut servers = interest_stream();
+    servers[0].stop();
+    let config = json!({"durable_name": "c", "ack_policy": "explicit", "filter_subject": "S.c"});
+    let request = json!({"stream_name": "S", "config": config});
+    eventually("the consumer is created", || {
+        servers[1].client("").api("CONSUMER.CREATE.S.c", &request)["error"].is_null().then_some(())
+    });
+    servers[2..].iter_mut().for_each(Server::stop);
+    servers[1].stop();
+
+    // Two servers are a majority for the stream, but not for the meta group.
+    servers[..2].iter_mut().for_each(Server::run);
+    while eventually("the stream has a leader", || servers[..2].iter().position(leads)) != 0 {
+        // The ack shows that the follower is current, so the stop hands over to it.
+        store(&servers[1], "S.other");
+        servers[1].stop();
+        servers[1].run();
+    }
+    store(&servers[0], "S.c");
+    let last_seq = store(&servers[0], "S.other");
+
+    servers[2..].iter_mut().for_each(Server::run);
+    eventually("only the consumer's message is left", || {
+        let state = &replica(&servers[2])["state"];
+        (state["last_seq"] == last_seq && state["messages"] == 1).then_some(())
+    });
+    let mut client = servers[2].client("");
+    client.await_leader("CONSUMER", "S.c", |name| !name.is_empty());
+    assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1").subject, "S.c");
+}
+
+/// Publishes a message once its stream listens, and returns its sequence.
+fn store(server: &Server, subject: &str) -> u64 {
+    eventually("the message is stored", || {
+        let ack = server.client("").request(subject, "", "");
+        serde_json::from_slice::<Value>(&ack.body).ok()?["seq"].as_u64().filter(|seq| *seq > 0)
+    })
+}
