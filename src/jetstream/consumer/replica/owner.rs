@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a new consumer waits for its stream's leader. Clients give up after five seconds.
-const STREAM_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
+const STREAM_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it then waits for that leader's answer to a warning.
-const WARNING_TIMEOUT: Duration = Duration::from_millis(400);
+const WARNING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The committed state of a consumer.
 #[derive(Debug)]
@@ -246,26 +246,32 @@ impl Replica {
     }
 
     /// Delays the confirmation of a new consumer until the leader of its interest stream runs it,
-    /// too. That leader would drop the next message as unwanted.
+    /// too, or is warned. That leader would drop the next message as unwanted.
     async fn await_stream_leader(&self, consumer: &Consumer, group: &Group) {
-        let is_unaware = || {
-            let stream = consumer.stream.upgrade()?;
-            (stream.config().retention == RetentionPolicy::Interest).then_some(())?;
-            let leader = stream.group()?.leader().filter(|it| group.peers().contains(it))?;
+        let by_interest = || {
+            consumer
+                .stream
+                .upgrade()
+                .filter(|it| it.config().retention == RetentionPolicy::Interest)
+        };
+        // `None` if there is no leader to wait for, as far as this server sees.
+        let is_aware = || {
+            let leader =
+                by_interest()?.group()?.leader().filter(|it| group.peers().contains(it))?;
             let is_offline = self.node()?.peers().all_offline([&leader.to_string()]);
-            Some(!is_offline && group.responsive_peers(&[leader]).is_empty())
+            (!is_offline).then(|| !group.responsive_peers(&[leader]).is_empty())
         };
         if !group.is_new || self.deferred_responses.lock().is_empty() {
             return;
         }
         let clock = consumer.ctx.hub.env.clock();
         let began = clock.now();
-        while is_unaware() == Some(true) && clock.now().since(began) < STREAM_LEADER_TIMEOUT {
+        while is_aware() == Some(false) && clock.now().since(began) < STREAM_LEADER_TIMEOUT {
             clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
         }
-        let stream = consumer.stream.upgrade().filter(|_| is_unaware() == Some(true));
+        let stream = by_interest().filter(|_| is_aware() != Some(true));
         if let Some(replica) = stream.and_then(|stream| stream.replica()) {
-            clock.timeout(WARNING_TIMEOUT, replica.warn_of_new_consumer()).await;
+            clock.timeout(WARNING_TIMEOUT, replica.warn_of_new_consumer(&consumer.name)).await;
         }
     }
 

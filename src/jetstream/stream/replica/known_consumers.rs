@@ -5,12 +5,15 @@
 
 use super::Replica;
 use crate::base::{Mono, json};
+use crate::jetstream::group::Node;
+use crate::jetstream::plan::table_lease::TABLE_LEASE;
 use crate::store::stream::Filter;
+use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The field of an info request that makes it such a warning.
-pub(super) const NEW_CONSUMER: &str = "new_consumer";
+const NEW_CONSUMER: &str = "new_consumer";
 
 impl Replica {
     /// Drops no message until the table's lease reaches `time`.
@@ -19,10 +22,33 @@ impl Replica {
     }
 
     /// Warns all replicas of a consumer that their tables may lack, and waits for the leader's answer.
-    pub async fn warn_of_new_consumer(&self) {
-        let (Some(node), assignment) = (self.node(), self.assignment()) else { return };
-        let subject = format!("$JSC.SI.{}.{}", assignment.account(), assignment.config.name);
-        node.request(subject, &json::compact(&serde_json::json!({NEW_CONSUMER: true}))).await;
+    pub async fn warn_of_new_consumer(&self, name: &str) {
+        let (Some(node), Some(created)) = (self.node(), self.consumer_created(name)) else {
+            return;
+        };
+        let warning = serde_json::json!({NEW_CONSUMER: name, "created": created});
+        node.request(self.info_subject(), &json::compact(&warning)).await;
+    }
+
+    /// Heeds an info request that is such a warning.
+    pub(super) fn take_warning(&self, node: &Node, request: &Value) {
+        let Some(name) = request[NEW_CONSUMER].as_str() else { return };
+        if self.consumer_created(name) != request["created"].as_i64() {
+            // Only a later contact with the meta leader has a lease that lasts so long.
+            self.await_table_of(node.ctx.hub.env.clock().now().after(TABLE_LEASE));
+        }
+        // The two leaders may have no route, but their majorities share a server.
+        if request["relayed"] != true && !self.leads() {
+            let mut relayed = request.clone();
+            relayed["relayed"] = true.into();
+            let (subject, unheard) = (self.info_subject(), node.inbox("R"));
+            node.send(subject.as_bytes(), unheard.as_bytes(), &json::compact(&relayed));
+        }
+    }
+
+    fn consumer_created(&self, name: &str) -> Option<i64> {
+        let stream = self.assignment();
+        Some(self.node()?.consumer(stream.account(), &stream.config.name, name)?.created.unix_ns())
     }
 
     /// Whether the other replicas may have consumers that this server has not heard of.

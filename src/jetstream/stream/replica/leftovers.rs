@@ -7,7 +7,7 @@
 
 use super::Replica;
 use crate::base::json;
-use crate::jetstream::stream::{Stream, retention};
+use crate::jetstream::stream::retention;
 use crate::model::RetentionPolicy;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,15 +32,15 @@ impl Replica {
         }
         let replica = self.clone();
         stream.ctx.tasks.clone().spawn_blocking_task(async move {
-            match replica.first_seq_of_leader(&stream).await {
+            match replica.first_seq_of_leader().await {
                 Some(kept) => retention::remove_unneeded_before(&stream, kept),
                 None => replica.remove_leftovers_soon(),
             }
         });
     }
 
-    async fn first_seq_of_leader(&self, stream: &Stream) -> Option<u64> {
-        let subject = format!("$JSC.SI.{}.{}", self.assignment().account(), stream.name);
+    async fn first_seq_of_leader(&self) -> Option<u64> {
+        let subject = self.info_subject();
         let info = json::parse(&self.node.upgrade()?.request(subject, b"").await?).ok()?;
         // Followers answer, too, if they have no leader.
         info["state"]["first_seq"].as_u64().filter(|_| info["cluster"]["leader"].is_string())

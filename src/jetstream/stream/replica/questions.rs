@@ -1,18 +1,22 @@
 //! Answers other servers' requests for a stream's information and for catch-ups.
 
 use super::Replica;
-use super::known_consumers::NEW_CONSUMER;
 use crate::base::json;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Posts, Service, Subscription};
 use crate::jetstream::common::questions::Question;
-use crate::jetstream::plan::table_lease::TABLE_LEASE;
 use std::sync::Arc;
 
 const INFO: &[u8] = b"info";
 const SYNC: &[u8] = b"sync";
 
 impl Replica {
+    /// The subject on which all replicas get info requests.
+    pub(super) fn info_subject(&self) -> String {
+        let assignment = self.assignment();
+        format!("$JSC.SI.{}.{}", assignment.account(), assignment.config.name)
+    }
+
     /// Subscribes to info and catch-up requests.
     pub(super) fn subscribe_requests(&self) {
         let Some(stream) = self.stream.upgrade() else { return };
@@ -20,7 +24,7 @@ impl Replica {
             return;
         };
         let assignment = self.assignment();
-        let info = format!("$JSC.SI.{}.{}", assignment.account(), stream.name);
+        let info = self.info_subject();
         let subjects = [(info.as_str(), INFO), (assignment.sync.as_str(), SYNC)];
         for (subject, sid) in subjects.into_iter().filter(|(subject, _)| !subject.is_empty()) {
             let endpoint = Arc::downgrade(endpoint);
@@ -36,10 +40,7 @@ impl Replica {
             return;
         };
         let request = json::parse(request).unwrap_or_default();
-        if request[NEW_CONSUMER] == true {
-            // Only a later contact with the meta leader has a lease that lasts so long.
-            self.await_table_of(stream.ctx.hub.env.clock().now().after(TABLE_LEASE));
-        }
+        self.take_warning(&node, &request);
         // An upstream leader asks every replica for its state before it hands a moving stream over.
         if request["state"] == true {
             let answer = serde_json::json!({"peer": node.id.to_string(), "state": stream.state()});
