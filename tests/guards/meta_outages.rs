@@ -1,6 +1,7 @@
-//! An interest stream that has a majority while the meta group has none.
+//! An interest stream whose leader has a majority, but no meta leader.
 
-use crate::kit::{JETSTREAM, Server, cluster, eventually};
+use crate::kit::{JETSTREAM, Server, cluster, eventually, free_port};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -75,6 +76,71 @@ fn a_new_leader_keeps_messages_for_consumers_that_it_missed() {
     let mut client = servers[2].client("");
     client.await_leader("CONSUMER", "S.c", |name| !name.is_empty());
     assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1").subject, "S.c");
+}
+
+#[test]
+fn a_leader_without_a_route_to_a_new_consumer_keeps_its_messages() {
+    // Servers advertise an unused port, so only configured routes exist.
+    let (ports, unused) = ([(); 3].map(|()| free_port()), free_port());
+    let config = |own: usize, peers: &[usize]| {
+        let routes: Vec<_> =
+            peers.iter().map(|at| format!("nats://127.0.0.1:{}", ports[*at])).collect();
+        let listen = format!("listen: 127.0.0.1:{}, advertise: '127.0.0.1:{unused}'", ports[own]);
+        format!("{JETSTREAM}cluster {{ name: C, {listen}, routes: {routes:?} }}")
+    };
+    let mut servers =
+        [0, 1, 2].map(|at| Server::stopped(&format!("n{at}"), &config(at, &[0, 1, 2])));
+    servers.iter_mut().for_each(Server::run);
+    let meta_leader: usize = eventually("the cluster has formed", || {
+        let is_ready = |it: &Server| {
+            it.get("/routez")["num_routes"] == 8 && it.get("/healthz")["status"] == "ok"
+        };
+        servers.iter().all(is_ready).then_some(())?;
+        servers[0].get("/jsz")["meta_cluster"]["leader"].as_str()?.get(1..)?.parse().ok()
+    });
+    let (middle, far) = ((meta_leader + 1) % 3, (meta_leader + 2) % 3);
+    // Several, since chance decides which server leads a consumer.
+    let (names, mut client) =
+        (["A", "B", "C", "D", "E", "F", "G", "H"], servers[middle].client(""));
+    for name in names {
+        let stream = json!({"name": name, "num_replicas": 3, "retention": "interest"});
+        client.api_ok(&format!("STREAM.CREATE.{name}"), &stream);
+        client.move_leader("STREAM", name, &format!("n{far}"));
+    }
+    for at in [meta_leader, far] {
+        servers[at].configure(&config(at, &[at, middle]));
+        servers[at].signal(Signal::HUP);
+    }
+    eventually("the route is gone", || {
+        (servers[far].get("/routez")["num_routes"] == 4).then_some(())
+    });
+
+    let (inbox, sid) = client.inbox();
+    for name in names {
+        let request =
+            json!({"stream_name": name, "config": {"durable_name": "c", "ack_policy": "explicit"}});
+        client.publish(
+            &format!("$JS.API.CONSUMER.CREATE.{name}.c"),
+            &inbox,
+            "",
+            request.to_string(),
+        );
+    }
+    // The missing route soon causes elections, so a publish may get no answer.
+    let mut confirmed = Vec::new();
+    eventually("half of the streams have a consumer and a message", || {
+        confirmed.extend(client.drain(sid).iter().map(|it| it.json()["stream_name"].clone()));
+        confirmed
+            .iter()
+            .filter_map(Value::as_str)
+            .for_each(|name| client.publish(name, "", "", ""));
+        let all = servers[middle].get("/jsz?streams=1");
+        let states =
+            all["account_details"][0]["stream_detail"].as_array()?.iter().map(|it| &it["state"]);
+        let used: Vec<_> = states.filter(|state| state["last_seq"] != 0).collect();
+        used.iter().for_each(|state| assert_eq!(state["messages"], state["last_seq"]));
+        (used.len() >= names.len() / 2).then_some(())
+    });
 }
 
 /// Publishes a message once its stream listens, and returns its sequence.
