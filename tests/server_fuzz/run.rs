@@ -100,6 +100,8 @@ impl World {
     async fn come_to_rest(&self) -> bool {
         let mut readings = Vec::new();
         while !time::rest(time::MOMENT * 4, RESTLESS).await {
+            // The clock has stood still meanwhile, and it takes a timer to delete spent blocks.
+            time::pass(RESTLESS).await;
             readings.push(self.bystanders.sequences(&self.nodes).await);
             if matches!(readings[..], [.., a, b] if a < b) {
                 meter::renew_work();
