@@ -2,13 +2,15 @@
 
 use super::{File, Fs, Metadata, OpenMode, Sharing};
 use crate::base::{host, long_step};
-use std::io::{self, IoSlice, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
 /// Most slices in one system call (`IOV_MAX` on Linux, macOS and FreeBSD).
 const PARTS_MAX: usize = 1024;
+/// Files below this size are read without asking for their length.
+const SMALL_FILE: usize = 4096;
 
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -149,7 +151,13 @@ impl Fs for OsFs {
     // support nothing else.
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        std::fs::read(path)
+        // A start reads some twenty small files for each stream, so their system calls add up.
+        let (mut file, mut content) = (std::fs::File::open(path)?, Vec::with_capacity(SMALL_FILE));
+        if (&file).take(SMALL_FILE as u64).read_to_end(&mut content)? == SMALL_FILE {
+            file.read_to_end(&mut content)?;
+        }
+        content.shrink_to_fit();
+        Ok(content)
     }
 
     fn write(&self, path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
@@ -221,12 +229,14 @@ impl Fs for OsFs {
         // Sync concurrently, so that the file system covers all with one journal commit.
         let files = files.iter().map(|file| Sync::File(&**file));
         let all: Vec<Sync<'_>> = files.chain(dirs.iter().map(|dir| Sync::Dir(dir))).collect();
+        let Some((first, others)) = all.split_first() else { return Ok(()) };
         std::thread::scope(|scope| {
-            let started = all.iter().map(|one| {
+            let started = others.iter().map(|one| {
                 let thread = std::thread::Builder::new().name("sync".to_owned());
                 (one, thread.spawn_scoped(scope, || one.run()))
             });
             let started: Vec<_> = started.collect();
+            first.run()?;
             started.into_iter().try_for_each(|(one, thread)| match thread {
                 Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
                 // Spawning failed, so sync on this thread.
