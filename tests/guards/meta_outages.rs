@@ -80,6 +80,16 @@ fn a_new_leader_keeps_messages_for_consumers_that_it_missed() {
 
 #[test]
 fn a_leader_without_a_route_to_a_new_consumer_keeps_its_messages() {
+    keeps_messages_without_a_route(None);
+}
+
+#[test]
+fn a_leader_without_a_route_keeps_the_messages_of_a_new_filter() {
+    keeps_messages_without_a_route(Some("other"));
+}
+
+/// With an `earlier_filter`, the consumers exist before the route closes.
+fn keeps_messages_without_a_route(earlier_filter: Option<&str>) {
     // Servers advertise an unused port, so only configured routes exist.
     let (ports, unused) = ([(); 3].map(|()| free_port()), free_port());
     let config = |own: usize, peers: &[usize]| {
@@ -106,6 +116,13 @@ fn a_leader_without_a_route_to_a_new_consumer_keeps_its_messages() {
         let stream = json!({"name": name, "num_replicas": 3, "retention": "interest"});
         client.api_ok(&format!("STREAM.CREATE.{name}"), &stream);
         client.move_leader("STREAM", name, &format!("n{far}"));
+        if let Some(filter) = earlier_filter {
+            let config =
+                json!({"durable_name": "c", "ack_policy": "explicit", "filter_subject": filter});
+            let request = json!({"stream_name": name, "config": config});
+            client.api_ok(&format!("CONSUMER.CREATE.{name}.c"), &request);
+            client.move_leader("CONSUMER", &format!("{name}.c"), &format!("n{middle}"));
+        }
     }
     for at in [meta_leader, far] {
         servers[at].configure(&config(at, &[at, middle]));

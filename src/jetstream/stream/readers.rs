@@ -103,6 +103,11 @@ impl Readers {
         self.by_id.get(&id).map(|(consumer, _)| consumer.clone())
     }
 
+    /// The configuration whose filters are indexed for this consumer.
+    pub(super) fn config_of(&self, id: u64) -> Option<Arc<ConsumerConfig>> {
+        self.by_id.get(&id).map(|(_, config)| config.clone())
+    }
+
     /// All consumers.
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<dyn StreamConsumer>> {
         self.by_id.values().map(|(consumer, _)| consumer)

@@ -41,13 +41,15 @@ use crate::jetstream::group::{
     Group, GroupSetup, Halt, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
 };
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup};
+use crate::jetstream::plan::consumer_config::filters;
 use crate::jetstream::stream::{JsAccount, STREAM_IDENTITY, Stream};
-use crate::model::{ConsumerConfig, ConsumerState, StorageType};
+use crate::model::{ConsumerConfig, ConsumerState, RetentionPolicy, StorageType};
 use crate::raft::log::LogError;
 use arc_swap::ArcSwap;
 use owner::CommittedState;
 use recovered::Recovered;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// The cluster state of a consumer on this server.
@@ -63,6 +65,8 @@ pub struct Replica {
     committed: Mutex<CommittedState>,
     /// Requests to respond to if this server becomes the leader.
     deferred_responses: Mutex<Vec<Arc<ConsumerAssignment>>>,
+    /// An update has changed the filters. It stays set, since a client may repeat that update.
+    has_changed_filters: AtomicBool,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The subscription for info requests from other servers.
     info_sub: Mutex<Option<Arc<Subscription>>>,
@@ -123,7 +127,19 @@ impl Consumer {
             request.answer_with(STREAM_IDENTITY, &stream.identity());
         }
         let answer = self.restart_for_source().map(|()| json::compact(&self.info_with_server()));
-        request.send(&account, "consumer_create", answer);
+        let respond = move || request.send(&account, "consumer_create", answer);
+        // The stream's leader would drop the next message that only a new filter matches.
+        // A source must get its response before the first delivery.
+        let needs_warning = stream.config().retention == RetentionPolicy::Interest
+            && !stream.leads()
+            && !assignment.config.sourcing
+            && self.replica().is_some_and(|own| own.has_changed_filters.load(Ordering::Relaxed));
+        let Some(replica) = stream.replica().filter(|_| needs_warning) else { return respond() };
+        let consumer = self.clone();
+        self.ctx.tasks.spawn_abortable(async move {
+            replica.warn_of_consumer(&consumer.name).await;
+            respond();
+        });
     }
 
     /// Starts the consumer's replica. `is_new` means the assignment was just created and its client
@@ -170,6 +186,7 @@ impl Consumer {
                 Rank::Leaf,
                 is_new.then(|| assignment.clone()).into_iter().collect(),
             ),
+            has_changed_filters: AtomicBool::new(false),
             endpoint: OnceLock::new(),
             info_sub: Mutex::new(Rank::Leaf, None),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
@@ -438,6 +455,9 @@ impl Replica {
             return Err(LogError::Invariant);
         }
         let before = self.assignment.swap(assignment.clone());
+        if filters(&before.config).ne(filters(&assignment.config)) {
+            self.has_changed_filters.store(true, Ordering::Relaxed);
+        }
         let other_group = before.group.name != assignment.group.name;
         if !other_group && self.lifecycle.is_replicated() == assignment.group.is_replicated() {
             self.group().inspect(|group| group.set_assigned(assignment.group.staying()));

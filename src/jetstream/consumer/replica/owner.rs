@@ -21,8 +21,6 @@ use std::time::Duration;
 
 /// How long a new consumer waits for its stream's leader. Clients give up after five seconds.
 const STREAM_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it then waits for that leader's answer to a warning.
-const WARNING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The committed state of a consumer.
 #[derive(Debug)]
@@ -271,7 +269,7 @@ impl Replica {
         }
         let stream = by_interest().filter(|_| is_aware() != Some(true));
         if let Some(replica) = stream.and_then(|stream| stream.replica()) {
-            clock.timeout(WARNING_TIMEOUT, replica.warn_of_new_consumer(&consumer.name)).await;
+            replica.warn_of_consumer(&consumer.name).await;
         }
     }
 

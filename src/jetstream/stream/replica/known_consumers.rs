@@ -1,19 +1,23 @@
 //! Whether a replica knows all consumers of its stream, so that it may drop what none of them needs.
 //!
 //! A new leader does once its table has been recent. From then on it needs no meta leader: a new
-//! consumer is confirmed only after the leader runs it, or was warned of it.
+//! consumer or filter is confirmed only after the leader runs it, or was warned of it.
 
 use super::Replica;
 use crate::base::{Mono, json};
 use crate::jetstream::group::Node;
+use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::table_lease::TABLE_LEASE;
 use crate::store::stream::Filter;
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The field of an info request that makes it such a warning.
 const NEW_CONSUMER: &str = "new_consumer";
+/// How long a confirmation waits for the leader's answer to a warning.
+const WARNING_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Replica {
     /// Drops no message until the table's lease reaches `time`.
@@ -21,19 +25,25 @@ impl Replica {
         self.awaited_table_time.fetch_max(time.0, Ordering::Relaxed);
     }
 
-    /// Warns all replicas of a consumer that their tables may lack, and waits for the leader's answer.
-    pub async fn warn_of_new_consumer(&self, name: &str) {
+    /// Warns all replicas of a consumer that their tables may lack, or have with other filters. Waits
+    /// for the leader's answer.
+    pub async fn warn_of_consumer(&self, name: &str) {
         let (Some(node), Some(created)) = (self.node(), self.consumer_created(name)) else {
             return;
         };
-        let warning = serde_json::json!({NEW_CONSUMER: name, "created": created});
-        node.request(self.info_subject(), &json::compact(&warning)).await;
+        let filters = self.filters_in_force(name);
+        let warning =
+            serde_json::json!({NEW_CONSUMER: name, "created": created, "filters": filters});
+        let (clock, warning) = (node.ctx.hub.env.clock(), json::compact(&warning));
+        clock.timeout(WARNING_TIMEOUT, node.request(self.info_subject(), &warning)).await;
     }
 
     /// Heeds an info request that is such a warning.
     pub(super) fn take_warning(&self, node: &Node, request: &Value) {
         let Some(name) = request[NEW_CONSUMER].as_str() else { return };
-        if self.consumer_created(name) != request["created"].as_i64() {
+        if self.consumer_created(name) != request["created"].as_i64()
+            || self.filters_in_force(name).as_ref() != request.get("filters")
+        {
             // Only a later contact with the meta leader has a lease that lasts so long.
             self.await_table_of(node.ctx.hub.env.clock().now().after(TABLE_LEASE));
         }
@@ -49,6 +59,14 @@ impl Replica {
     fn consumer_created(&self, name: &str) -> Option<i64> {
         let stream = self.assignment();
         Some(self.node()?.consumer(stream.account(), &stream.config.name, name)?.created.unix_ns())
+    }
+
+    /// The filters by which this replica keeps messages for a consumer.
+    fn filters_in_force(&self, name: &str) -> Option<Value> {
+        let stream = self.stream.upgrade()?;
+        let id = stream.attached(name)?.id();
+        let config = stream.lock().readers.config_of(id)?;
+        Some(consumer_config::filters(&config).map(String::as_str).collect())
     }
 
     /// Whether the other replicas may have consumers that this server has not heard of.
