@@ -1,4 +1,4 @@
-//! An interest stream whose leader has a majority, but no meta leader.
+//! An interest stream whose leader lags behind the meta group.
 
 use crate::kit::{JETSTREAM, Server, cluster, eventually, free_port};
 use rustix::process::Signal;
@@ -157,6 +157,42 @@ fn keeps_messages_without_a_route(earlier_filter: Option<&str>) {
         let used: Vec<_> = states.filter(|state| state["last_seq"] != 0).collect();
         used.iter().for_each(|state| assert_eq!(state["messages"], state["last_seq"]));
         (used.len() >= names.len() / 2).then_some(())
+    });
+}
+
+#[test]
+fn a_paused_leader_keeps_the_messages_of_a_new_filter() {
+    let servers = cluster(3, JETSTREAM);
+    let name = |at: usize| servers[at].get("/varz")["server_name"].as_str().unwrap().to_owned();
+    let meta_leader = servers[0].get("/jsz")["meta_cluster"]["leader"].clone();
+    let running = (0..3).find(|at| meta_leader == name(*at)).unwrap();
+    let paused = (running + 1) % 3;
+    let (mut client, mut publisher) = (servers[running].client(""), servers[paused].client(""));
+    let stream =
+        json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3, "retention": "interest"});
+    let consumer = |filter| {
+        let config =
+            json!({"durable_name": "c", "ack_policy": "explicit", "filter_subject": filter});
+        json!({"stream_name": "S", "config": config})
+    };
+    client.api_ok("STREAM.CREATE.S", &stream);
+    client.api_ok("CONSUMER.CREATE.S.c", &consumer("S.old"));
+    client.move_leader("STREAM", "S", &name(paused));
+    client.move_leader("CONSUMER", "S.c", &name(running));
+
+    servers[paused].signal(Signal::STOP);
+    let (inbox, sid) = client.inbox();
+    client.publish("$JS.API.CONSUMER.CREATE.S.c", &inbox, "", consumer("S.*").to_string());
+    let answer = eventually("the update is confirmed", || client.drain(sid).pop());
+    assert_eq!(answer.json()["config"]["filter_subject"], "S.*");
+    publisher.publish("S.new", "", "", "");
+    servers[paused].signal(Signal::CONT);
+
+    eventually("the stream has a message", || {
+        client.publish("S.new", "", "", "");
+        let state = &replica(&servers[running])["state"];
+        assert_eq!(state["messages"], state["last_seq"]);
+        (state["last_seq"] != 0).then_some(())
     });
 }
 

@@ -68,6 +68,11 @@ impl Node {
         self.meta.lock().lease.reaches(time)
     }
 
+    /// Whether this server has carried out the meta log up to `index`.
+    pub fn has_applied(&self, index: u64) -> bool {
+        self.meta.lock().applied >= index
+    }
+
     /// The last contact with a meta leader; `None` also if the group stays busy for `wait`.
     pub fn meta_contact(&self, wait: Duration) -> Option<Contact> {
         let state = self.meta_group()?.state.lock_within(wait)?;

@@ -6,7 +6,7 @@ use crate::base::Mono;
 use std::time::Duration;
 
 /// How long a table stays recent. Two heartbeats of the meta leader.
-pub const TABLE_LEASE: Duration = Duration::from_secs(2);
+const TABLE_LEASE: Duration = Duration::from_secs(2);
 
 /// A moment at which this server's log agreed with its leader's.
 #[derive(Clone, Copy, Debug)]

@@ -41,7 +41,6 @@ use crate::jetstream::group::{
     Group, GroupSetup, Halt, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
 };
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup};
-use crate::jetstream::plan::consumer_config::filters;
 use crate::jetstream::stream::{JsAccount, STREAM_IDENTITY, Stream};
 use crate::model::{ConsumerConfig, ConsumerState, RetentionPolicy, StorageType};
 use crate::raft::log::LogError;
@@ -49,7 +48,6 @@ use arc_swap::ArcSwap;
 use owner::CommittedState;
 use recovered::Recovered;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// The cluster state of a consumer on this server.
@@ -65,8 +63,6 @@ pub struct Replica {
     committed: Mutex<CommittedState>,
     /// Requests to respond to if this server becomes the leader.
     deferred_responses: Mutex<Vec<Arc<ConsumerAssignment>>>,
-    /// An update has changed the filters. It stays set, since a client may repeat that update.
-    has_changed_filters: AtomicBool,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The subscription for info requests from other servers.
     info_sub: Mutex<Option<Arc<Subscription>>>,
@@ -128,17 +124,16 @@ impl Consumer {
         }
         let answer = self.restart_for_source().map(|()| json::compact(&self.info_with_server()));
         let respond = move || request.send(&account, "consumer_create", answer);
-        // The stream's leader would drop the next message that only a new filter matches.
-        // A source must get its response before the first delivery.
-        let needs_warning = stream.config().retention == RetentionPolicy::Interest
-            && !stream.leads()
-            && !assignment.config.sourcing
-            && self.replica().is_some_and(|own| own.has_changed_filters.load(Ordering::Relaxed));
-        let Some(replica) = stream.replica().filter(|_| needs_warning) else { return respond() };
-        let consumer = self.clone();
+        // The leader of an interest stream would drop the next message if it lacked this consumer.
+        let by_interest = stream.config().retention == RetentionPolicy::Interest;
+        let replica = stream.replica().filter(|_| by_interest && stream.is_replicated());
+        let announcement = replica.as_ref().and_then(|it| it.announcement(&self.name));
+        let Some((replica, announcement)) = replica.zip(announcement) else { return respond() };
+        let hold = self.is_held().then(|| self.hold());
         self.ctx.tasks.spawn_abortable(async move {
-            replica.warn_of_consumer(&consumer.name).await;
+            replica.announce(announcement).await;
             respond();
+            drop(hold);
         });
     }
 
@@ -186,7 +181,6 @@ impl Consumer {
                 Rank::Leaf,
                 is_new.then(|| assignment.clone()).into_iter().collect(),
             ),
-            has_changed_filters: AtomicBool::new(false),
             endpoint: OnceLock::new(),
             info_sub: Mutex::new(Rank::Leaf, None),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
@@ -455,9 +449,6 @@ impl Replica {
             return Err(LogError::Invariant);
         }
         let before = self.assignment.swap(assignment.clone());
-        if filters(&before.config).ne(filters(&assignment.config)) {
-            self.has_changed_filters.store(true, Ordering::Relaxed);
-        }
         let other_group = before.group.name != assignment.group.name;
         if !other_group && self.lifecycle.is_replicated() == assignment.group.is_replicated() {
             self.group().inspect(|group| group.set_assigned(assignment.group.staying()));

@@ -17,10 +17,6 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long a new consumer waits for its stream's leader. Clients give up after five seconds.
-const STREAM_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The committed state of a consumer.
 #[derive(Debug)]
@@ -243,36 +239,6 @@ impl Replica {
         ApplyResult::Done
     }
 
-    /// Delays the confirmation of a new consumer until the leader of its interest stream runs it,
-    /// too, or is warned. That leader would drop the next message as unwanted.
-    async fn await_stream_leader(&self, consumer: &Consumer, group: &Group) {
-        let by_interest = || {
-            consumer
-                .stream
-                .upgrade()
-                .filter(|it| it.config().retention == RetentionPolicy::Interest)
-        };
-        // `None` if there is no leader to wait for, as far as this server sees.
-        let is_aware = || {
-            let leader =
-                by_interest()?.group()?.leader().filter(|it| group.peers().contains(it))?;
-            let is_offline = self.node()?.peers().all_offline([&leader.to_string()]);
-            (!is_offline).then(|| !group.responsive_peers(&[leader]).is_empty())
-        };
-        if !group.is_new || self.deferred_responses.lock().is_empty() {
-            return;
-        }
-        let clock = consumer.ctx.hub.env.clock();
-        let began = clock.now();
-        while is_aware() == Some(false) && clock.now().since(began) < STREAM_LEADER_TIMEOUT {
-            clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
-        }
-        let stream = by_interest().filter(|_| is_aware() != Some(true));
-        if let Some(replica) = stream.and_then(|stream| stream.replica()) {
-            replica.warn_of_consumer(&consumer.name).await;
-        }
-    }
-
     /// Handles an event that may block.
     fn handle(self: &Arc<Self>, consumer: &Arc<Consumer>, group: &Arc<Group>, event: &Event) {
         let _leading = self.leading.lock();
@@ -322,9 +288,6 @@ impl Owner for Replica {
             event => {
                 let own = group.clone();
                 group.finish_in_task(async move {
-                    if matches!(event, Event::Leader { leading: true, .. }) {
-                        self.await_stream_leader(&consumer, &own).await;
-                    }
                     self.handle(&consumer, &own, &event);
                     ApplyResult::Done
                 })

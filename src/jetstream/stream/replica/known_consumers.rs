@@ -1,23 +1,47 @@
 //! Whether a replica knows all consumers of its stream, so that it may drop what none of them needs.
 //!
 //! A new leader does once its table has been recent. From then on it needs no meta leader: a new
-//! consumer or filter is confirmed only after the leader runs it, or was warned of it.
+//! consumer or filter is confirmed only after the leader has answered its announcement.
 
 use super::Replica;
 use crate::base::{Mono, json};
+use crate::jetstream::common::questions::Question;
 use crate::jetstream::group::Node;
 use crate::jetstream::plan::consumer_config;
-use crate::jetstream::plan::table_lease::TABLE_LEASE;
+use crate::raft::core::{HEARTBEAT, LOST_QUORUM};
+use crate::store::file::hash::KeyedHash;
 use crate::store::stream::Filter;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The field of an info request that makes it such a warning.
-const NEW_CONSUMER: &str = "new_consumer";
-/// How long a confirmation waits for the leader's answer to a warning.
-const WARNING_TIMEOUT: Duration = Duration::from_millis(500);
+/// An announcement is first repeated after this time, since the stream may be between two leaders.
+const REPEAT: Duration = Duration::from_millis(100);
+/// A leader that has not answered for this long has lost its majority.
+const ANSWER_TIMEOUT: Duration = LOST_QUORUM.saturating_add(HEARTBEAT);
+/// How long a leader waits for its table before it answers. Until then it stores unwanted messages.
+const TABLE_WAIT: Duration = Duration::from_millis(500);
+
+/// Tells a stream's replicas of a new or updated consumer. It is sent as an info request, so that
+/// upstream's leaders answer, too.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Announcement {
+    consumer: String,
+    version: Version,
+    /// An index at which the meta log has that version.
+    meta_index: u64,
+    /// Whether followers pass it on. The two leaders may have no route, but their majorities share a
+    /// server.
+    relay: bool,
+}
+
+/// What decides which messages a stream keeps for a consumer.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Version {
+    created: i64,
+    filters_hash: u64,
+}
 
 impl Replica {
     /// Drops no message until the table's lease reaches `time`.
@@ -25,54 +49,83 @@ impl Replica {
         self.awaited_table_time.fetch_max(time.0, Ordering::Relaxed);
     }
 
-    /// Warns all replicas of a consumer that their tables may lack, or have with other filters. Waits
-    /// for the leader's answer.
-    pub async fn warn_of_consumer(&self, name: &str) {
-        let (Some(node), Some(created)) = (self.node(), self.consumer_created(name)) else {
-            return;
-        };
-        let filters = self.filters_in_force(name);
-        let warning =
-            serde_json::json!({NEW_CONSUMER: name, "created": created, "filters": filters});
-        let (clock, warning) = (node.ctx.hub.env.clock(), json::compact(&warning));
-        clock.timeout(WARNING_TIMEOUT, node.request(self.info_subject(), &warning)).await;
+    /// The announcement of a consumer that runs here. Blocks.
+    pub fn announcement(&self, consumer: &str) -> Option<Announcement> {
+        let version = self.version_in_force(consumer)?;
+        let meta_index = self.node()?.meta_group()?.status().commit;
+        Some(Announcement { consumer: consumer.to_owned(), version, meta_index, relay: false })
     }
 
-    /// Heeds an info request that is such a warning.
-    pub(super) fn take_warning(&self, node: &Node, request: &Value) {
-        let Some(name) = request[NEW_CONSUMER].as_str() else { return };
-        if self.consumer_created(name) != request["created"].as_i64()
-            || self.filters_in_force(name).as_ref() != request.get("filters")
-        {
-            // Only a later contact with the meta leader has a lease that lasts so long.
-            self.await_table_of(node.ctx.hub.env.clock().now().after(TABLE_LEASE));
-        }
-        // The two leaders may have no route, but their majorities share a server.
-        if request["relayed"] != true && !self.leads() {
-            let mut relayed = request.clone();
-            relayed["relayed"] = true.into();
-            let (subject, unheard) = (self.info_subject(), node.inbox("R"));
-            node.send(subject.as_bytes(), unheard.as_bytes(), &json::compact(&relayed));
+    /// Sends an announcement to all replicas, and waits for the leader's answer.
+    pub async fn announce(&self, mut announcement: Announcement) {
+        let Some(node) = self.node() else { return };
+        let (subject, inbox) = (self.info_subject(), node.inbox("R"));
+        let mut answers = node.subscribe_replies(inbox.as_bytes());
+        let mut waited = Duration::ZERO;
+        while waited < ANSWER_TIMEOUT {
+            let wait = (waited / 4).clamp(REPEAT, HEARTBEAT);
+            node.send(subject.as_bytes(), inbox.as_bytes(), &json::compact(&announcement));
+            let awaits_leader = self.lifecycle.is_replicated() && !self.leads();
+            if !awaits_leader || answers.next(wait).await.is_some() {
+                return;
+            }
+            announcement.relay = true;
+            waited += wait;
         }
     }
 
-    fn consumer_created(&self, name: &str) -> Option<i64> {
-        let stream = self.assignment();
-        Some(self.node()?.consumer(stream.account(), &stream.config.name, name)?.created.unix_ns())
+    /// Drops no message until this replica has the announced version. The leader answers. Blocks.
+    pub(super) fn take_announcement(
+        self: Arc<Self>,
+        node: Arc<Node>,
+        mut announcement: Announcement,
+        question: Question,
+        to: Vec<u8>,
+    ) {
+        let is_known =
+            self.version_in_force(&announcement.consumer).as_ref() == Some(&announcement.version);
+        let awaited = if is_known { 0 } else { announcement.meta_index };
+        self.awaited_meta_index.fetch_max(awaited, Ordering::Relaxed);
+        node.ctx.tasks.clone().spawn_abortable(async move {
+            let clock = node.ctx.hub.env.clock();
+            let is_heard = if self.leads() {
+                let began = clock.now();
+                while !node.has_applied(awaited) && clock.now().since(began) < TABLE_WAIT {
+                    clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
+                }
+                true
+            } else if std::mem::take(&mut announcement.relay) {
+                let mut answers =
+                    node.request_all(&[self.info_subject()], &json::compact(&announcement));
+                answers.next(2 * TABLE_WAIT).await.is_some()
+            } else {
+                false
+            };
+            if is_heard {
+                node.send(&to, b"", b"{}");
+            }
+            drop(question);
+        });
     }
 
-    /// The filters by which this replica keeps messages for a consumer.
-    fn filters_in_force(&self, name: &str) -> Option<Value> {
-        let stream = self.stream.upgrade()?;
+    /// The version of a consumer by which this replica keeps messages.
+    fn version_in_force(&self, name: &str) -> Option<Version> {
+        let (stream, assignment) = (self.stream.upgrade()?, self.assignment());
+        let assigned = self.node()?.consumer(assignment.account(), &stream.name, name)?;
         let id = stream.attached(name)?.id();
         let config = stream.lock().readers.config_of(id)?;
-        Some(consumer_config::filters(&config).map(String::as_str).collect())
+        let filters: Vec<_> = consumer_config::filters(&config).map(String::as_str).collect();
+        let filters_hash =
+            u64::from_le_bytes(KeyedHash::named(name).sum(&[filters.join(" ").as_bytes()]));
+        Some(Version { created: assigned.created.unix_ns(), filters_hash })
     }
 
     /// Whether the other replicas may have consumers that this server has not heard of.
     pub fn may_miss_consumers(&self) -> bool {
         let time = Mono(self.awaited_table_time.load(Ordering::Relaxed));
-        self.lifecycle.is_replicated() && self.node().is_some_and(|node| !node.has_table_of(time))
+        let index = self.awaited_meta_index.load(Ordering::Relaxed);
+        self.lifecycle.is_replicated()
+            && self.node().is_some_and(|node| !node.has_table_of(time) || !node.has_applied(index))
     }
 
     /// Has the messages from `seq` on checked for interest once all consumers are known.

@@ -35,12 +35,14 @@ impl Replica {
         }
     }
 
-    fn answer_info_request(&self, question: Question, to: Vec<u8>, request: &[u8]) {
+    fn answer_info_request(self: Arc<Self>, question: Question, to: Vec<u8>, request: &[u8]) {
         let (Some(stream), Some(node)) = (self.stream.upgrade(), self.node.upgrade()) else {
             return;
         };
+        if let Ok(announcement) = json::from_slice_exactly(request) {
+            return self.take_announcement(node, announcement, question, to);
+        }
         let request = json::parse(request).unwrap_or_default();
-        self.take_warning(&node, &request);
         // An upstream leader asks every replica for its state before it hands a moving stream over.
         if request["state"] == true {
             let answer = serde_json::json!({"peer": node.id.to_string(), "state": stream.state()});
