@@ -2,15 +2,13 @@
 
 use super::{File, Fs, Metadata, OpenMode, Sharing};
 use crate::base::{host, long_step};
-use std::io::{self, IoSlice, Read, Write};
+use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
 /// Most slices in one system call (`IOV_MAX` on Linux, macOS and FreeBSD).
 const PARTS_MAX: usize = 1024;
-/// Files below this size are read without asking for their length.
-const SMALL_FILE: usize = 4096;
 
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -151,13 +149,7 @@ impl Fs for OsFs {
     // support nothing else.
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        // A start reads some twenty small files for each stream, so their system calls add up.
-        let (mut file, mut content) = (std::fs::File::open(path)?, Vec::with_capacity(SMALL_FILE));
-        if (&file).take(SMALL_FILE as u64).read_to_end(&mut content)? == SMALL_FILE {
-            file.read_to_end(&mut content)?;
-        }
-        content.shrink_to_fit();
-        Ok(content)
+        std::fs::read(path)
     }
 
     fn write(&self, path: &Path, content: &[u8], mode: u32) -> io::Result<()> {

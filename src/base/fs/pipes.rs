@@ -60,7 +60,8 @@ impl Fs for PipesKept {
             open.custom_flags(OFlags::NONBLOCK.bits().cast_signed());
         }
         let mut file = open.read(true).open(path)?;
-        let kind = file.metadata()?.file_type();
+        let metadata = file.metadata()?;
+        let kind = metadata.file_type();
         let mut content = Vec::new();
         if let Some(kept) = kept {
             let is_new = kind.is_file() || kind.is_fifo() && has_writer(&mut file, &mut content)?;
@@ -69,12 +70,29 @@ impl Fs for PipesKept {
             }
             fcntl_setfl(&file, OFlags::empty())?;
         }
-        file.read_to_end(&mut content)?;
+        if !(kind.is_file() && read_at_once(&mut file, metadata.len(), &mut content)?) {
+            file.read_to_end(&mut content)?;
+        }
         if !kind.is_file() {
             self.0.lock().insert(path.to_owned(), content.clone());
         }
         Ok(content)
     }
+}
+
+/// Reads a small file of `len` bytes into the empty `content` with one system call; `read_to_end` takes
+/// four, and a start reads some twenty files for each stream. Returns whether that was all of it.
+fn read_at_once(file: &mut std::fs::File, len: u64, content: &mut Vec<u8>) -> io::Result<bool> {
+    const SMALL: usize = 64 * 1024;
+    let Ok(len @ 1..=SMALL) = usize::try_from(len) else { return Ok(false) };
+    // The extra byte shows a file that is longer than it said.
+    content.resize(len + 1, 0);
+    let read = match file.read(content) {
+        Err(e) if e.kind() == io::ErrorKind::Interrupted => 0,
+        read => read?,
+    };
+    content.truncate(read);
+    Ok(read == len)
 }
 
 /// Whether a writer has the pipe open or data was waiting. Appends that data to `content`.

@@ -404,10 +404,10 @@ impl Assets {
             }
             // A folder without an identity has only its creation time. That alone is not enough: in
             // upstream's files it may differ from the assignment's.
-            let may_be_stale = self.saved_identity(&dir).is_none()
-                && (is_new
-                    || self.suspects_older_folders(group)
-                    || self.node.meta.lock().may_be_stale(account_name, &config.name));
+            let may_be_stale = (is_new
+                || self.suspects_older_folders(group)
+                || self.node.meta.lock().may_be_stale(account_name, &config.name))
+                && self.saved_identity(&dir).is_none();
             let is_stale = |stream: &Stream| {
                 config.storage == StorageType::Memory
                     || may_be_stale && stream.created.unix_ns() < created.unix_ns()
