@@ -1,4 +1,4 @@
-//! An interest stream whose leader lags behind the meta group.
+//! Streams and consumers whose leader lags behind the meta group.
 
 use crate::kit::{JETSTREAM, Server, cluster, eventually, free_port};
 use rustix::process::Signal;
@@ -163,37 +163,79 @@ fn keeps_messages_without_a_route(earlier_filter: Option<&str>) {
 #[test]
 fn a_paused_leader_keeps_the_messages_of_a_new_filter() {
     let servers = cluster(3, JETSTREAM);
-    let name = |at: usize| servers[at].get("/varz")["server_name"].as_str().unwrap().to_owned();
-    let meta_leader = servers[0].get("/jsz")["meta_cluster"]["leader"].clone();
-    let running = (0..3).find(|at| meta_leader == name(*at)).unwrap();
-    let paused = (running + 1) % 3;
-    let (mut client, mut publisher) = (servers[running].client(""), servers[paused].client(""));
+    let (running, paused) = meta_leader_and_follower(&servers);
+    let (mut client, mut publisher) = (running.client(""), paused.client(""));
     let stream =
         json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3, "retention": "interest"});
-    let consumer = |filter| {
-        let config =
-            json!({"durable_name": "c", "ack_policy": "explicit", "filter_subject": filter});
-        json!({"stream_name": "S", "config": config})
-    };
     client.api_ok("STREAM.CREATE.S", &stream);
-    client.api_ok("CONSUMER.CREATE.S.c", &consumer("S.old"));
-    client.move_leader("STREAM", "S", &name(paused));
-    client.move_leader("CONSUMER", "S.c", &name(running));
+    client.api_ok("CONSUMER.CREATE.S.c", &consumer("c", "S.old"));
+    client.move_leader("STREAM", "S", &name_of(paused));
+    client.move_leader("CONSUMER", "S.c", &name_of(running));
 
-    servers[paused].signal(Signal::STOP);
+    paused.signal(Signal::STOP);
     let (inbox, sid) = client.inbox();
-    client.publish("$JS.API.CONSUMER.CREATE.S.c", &inbox, "", consumer("S.*").to_string());
+    client.publish("$JS.API.CONSUMER.CREATE.S.c", &inbox, "", consumer("c", "S.*").to_string());
     let answer = eventually("the update is confirmed", || client.drain(sid).pop());
     assert_eq!(answer.json()["config"]["filter_subject"], "S.*");
     publisher.publish("S.new", "", "", "");
-    servers[paused].signal(Signal::CONT);
+    paused.signal(Signal::CONT);
 
     eventually("the stream has a message", || {
         client.publish("S.new", "", "", "");
-        let state = &replica(&servers[running])["state"];
+        let state = &replica(running)["state"];
         assert_eq!(state["messages"], state["last_seq"]);
         (state["last_seq"] != 0).then_some(())
     });
+}
+
+#[test]
+fn a_paused_follower_does_not_take_over_with_old_filters() {
+    let servers = cluster(3, JETSTREAM);
+    let (running, paused) = meta_leader_and_follower(&servers);
+    let mut client = running.client("");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3}));
+    client.move_leader("STREAM", "S", &name_of(running));
+    // Many, since chance decides whether the resumed server first campaigns or reads its routes.
+    let names: Vec<_> = (0..24).map(|n| format!("c{n}")).collect();
+    for name in &names {
+        client.api_ok(&format!("CONSUMER.CREATE.S.{name}"), &consumer(name, "S.old"));
+        client.move_leader("CONSUMER", &format!("S.{name}"), &name_of(running));
+    }
+
+    paused.signal(Signal::STOP);
+    for name in &names {
+        client.api_ok(&format!("CONSUMER.CREATE.S.{name}"), &consumer(name, "S.*"));
+    }
+    store(running, "S.new");
+    eventually("its election timeouts have passed", || {
+        let is_long_gone = |peer: &Value| peer["active"].as_u64() > Some(10_000_000_000);
+        replica(running)["cluster"]["replicas"].as_array()?.iter().any(is_long_gone).then_some(())
+    });
+    paused.signal(Signal::CONT);
+
+    eventually("it has caught up", || (replica(paused)["state"]["last_seq"] == 1).then_some(()));
+    for name in &names {
+        client.await_leader("CONSUMER", &format!("S.{name}"), |leader| {
+            assert_ne!(leader, name_of(paused));
+            !leader.is_empty()
+        });
+    }
+}
+
+fn name_of(server: &Server) -> String {
+    server.get("/varz")["server_name"].as_str().unwrap().to_owned()
+}
+
+fn meta_leader_and_follower(servers: &[Server]) -> (&Server, &Server) {
+    let leader = servers[0].get("/jsz")["meta_cluster"]["leader"].clone();
+    let at = servers.iter().position(|server| leader == name_of(server)).unwrap();
+    (&servers[at], &servers[(at + 1) % servers.len()])
+}
+
+/// The request for a consumer of `S`.
+fn consumer(name: &str, filter: &str) -> Value {
+    let config = json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": filter});
+    json!({"stream_name": "S", "config": config})
 }
 
 /// Publishes a message once its stream listens, and returns its sequence.

@@ -330,11 +330,16 @@ impl Consumer {
                 false => self.note_pause(),
             }
         }
+        let has_new_filters = consumer_config::filters(&old).ne(consumer_config::filters(&config));
+        if has_new_filters {
+            // A leader with the old filters would skip messages for good.
+            self.propose_no_op();
+        }
         if let Some(stream) = stream {
             stream.lock().readers.update(self.id, config.clone());
             // A work queue keeps the messages that the old filters skipped: nobody acked them.
             let by_interest = stream.config().retention == RetentionPolicy::Interest;
-            if by_interest && consumer_config::filters(&old).ne(consumer_config::filters(&config)) {
+            if by_interest && has_new_filters {
                 retention::enforce(&stream);
             }
         }

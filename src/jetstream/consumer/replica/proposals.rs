@@ -152,6 +152,17 @@ impl Consumer {
         });
     }
 
+    /// As the leader, proposes an entry without effect, so that a member that is absent now cannot win
+    /// the next election. Upstream has no such entry, but ignores the end of an unknown pull request.
+    pub(in crate::jetstream::consumer) fn propose_no_op(&self) {
+        self.publish(|posts| {
+            let state = self.state.lock();
+            if let Some(proposals) = &state.proposals {
+                proposals.propose(&[entries::encode_request(b"no request", false)], posts);
+            }
+        });
+    }
+
     /// Proposes what has changed. Holds back what was posted since `mark` until that is committed;
     /// always if it `confirms` acks.
     pub(in crate::jetstream::consumer) fn replicate(
