@@ -222,6 +222,34 @@ fn a_paused_follower_does_not_take_over_with_old_filters() {
     }
 }
 
+#[test]
+fn a_former_leader_confirms_no_filter_for_its_paused_successor() {
+    let servers = cluster(3, JETSTREAM);
+    let (running, paused) = meta_leader_and_follower(&servers);
+    let mut client = running.client("");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3}));
+    client.api_ok("CONSUMER.CREATE.S.c", &consumer("c", "S.old"));
+    client.move_leader("CONSUMER", "S.c", &name_of(running));
+    client.move_leader("CONSUMER", "S.c", &name_of(paused));
+    let leader = || {
+        let all = running.get("/jsz?consumers=1");
+        all["account_details"][0]["stream_detail"][0]["consumer_detail"][0]["cluster"]["leader"]
+            .clone()
+    };
+    let successor = name_of(paused);
+    eventually("the successor is known", || (leader() == successor).then_some(()));
+
+    paused.signal(Signal::STOP);
+    let (inbox, sid) = client.inbox();
+    client.publish("$JS.API.CONSUMER.CREATE.S.c", &inbox, "", consumer("c", "S.*").to_string());
+    eventually("the others have given it up", || {
+        let is_confirmed = !client.drain(sid).is_empty();
+        let still_leads = leader() == successor;
+        assert!(!(is_confirmed && still_leads));
+        (!still_leads).then_some(())
+    });
+}
+
 fn name_of(server: &Server) -> String {
     server.get("/varz")["server_name"].as_str().unwrap().to_owned()
 }

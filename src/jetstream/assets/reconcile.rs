@@ -538,7 +538,11 @@ impl Assets {
             let assignment =
                 if is_asked { assignment } else { &Arc::new(assignment.without_request()) };
             replica.reassign(&consumer, assignment).map_err(errors::consumer_create)?;
-            if !assignment.reply.is_empty() && !replica.defer_response(assignment) {
+            let filters = consumer_config::filters(&assignment.config);
+            let has_new_filters =
+                old.is_some_and(|old| filters.ne(consumer_config::filters(&old.config)));
+            if !assignment.reply.is_empty() && !replica.defer_response(assignment, has_new_filters)
+            {
                 consumer.respond_to(assignment);
             }
         } else {

@@ -333,7 +333,7 @@ impl Consumer {
         let has_new_filters = consumer_config::filters(&old).ne(consumer_config::filters(&config));
         if has_new_filters {
             // A leader with the old filters would skip messages for good.
-            self.propose_no_op();
+            self.propose_meta_index();
         }
         if let Some(stream) = stream {
             stream.lock().readers.update(self.id, config.clone());

@@ -92,11 +92,9 @@ impl Group {
     /// applied that before it led. For an entry that arrived after the election, the successor gets time
     /// to apply it and to respond first. The client's server drops a second response.
     pub fn respond_for_successor(&self, respond: impl FnOnce() + Send + 'static) {
-        let Some((meta, ceded)) = self.meta_after_hand_over().zip(self.ceded_term()) else {
-            return;
-        };
+        let Some(ceded) = self.ceded_term() else { return };
         let ctx = self.ctx.clone();
-        if meta.applied < self.ceded_meta_index.load(Ordering::Relaxed) {
+        if self.applies_entry_before_successor() {
             respond();
         } else if ctx.hub.env.clock().now().since(ceded.since) < ELECTION_MAX {
             self.ctx.tasks.spawn_blocking_task(async move {
@@ -104,6 +102,13 @@ impl Group {
                 respond();
             });
         }
+    }
+
+    /// Whether this member has handed over, and the meta entry that is being applied arrived before the
+    /// election of its successor.
+    pub fn applies_entry_before_successor(&self) -> bool {
+        let meta = self.meta_after_hand_over();
+        meta.is_some_and(|meta| meta.applied < self.ceded_meta_index.load(Ordering::Relaxed))
     }
 
     fn meta_after_hand_over(&self) -> Option<Status> {

@@ -73,6 +73,15 @@ impl Node {
         self.meta.lock().applied >= index
     }
 
+    /// Waits for [`Node::has_applied`], within `timeout` and while that `is_needed`.
+    pub async fn await_applied(&self, index: u64, timeout: Duration, is_needed: impl Fn() -> bool) {
+        let clock = self.ctx.hub.env.clock();
+        let began = clock.now();
+        while !self.has_applied(index) && is_needed() && clock.now().since(began) < timeout {
+            clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
+        }
+    }
+
     /// The last contact with a meta leader; `None` also if the group stays busy for `wait`.
     pub fn meta_contact(&self, wait: Duration) -> Option<Contact> {
         let state = self.meta_group()?.state.lock_within(wait)?;

@@ -19,7 +19,13 @@ pub enum Entry<'a> {
     Request(&'a [u8]),
     /// The pull request with this reply subject has ended.
     RequestGone(&'a [u8]),
+    /// The consumer's filters are those that the meta log has at this index, or later ones.
+    MetaIndex(u64),
 }
+
+/// Upstream has no [`Entry::MetaIndex`], but ignores the end of an unknown pull request. No reply
+/// subject has a blank.
+const META_INDEX: &[u8] = b"meta ";
 
 /// Encodes an update. `wall` converts the core's monotonic time to wall clock time.
 pub fn encode(update: &Update, wall: impl Fn(i64) -> i64) -> Vec<u8> {
@@ -59,6 +65,11 @@ pub fn encode_request(reply: &[u8], waits: bool) -> Vec<u8> {
     [&[if waits { ADD_REQUEST } else { REMOVE_REQUEST }], reply].concat()
 }
 
+/// Encodes an [`Entry::MetaIndex`].
+pub fn encode_meta_index(index: u64) -> Vec<u8> {
+    encode_request(&[META_INDEX, &index.to_le_bytes()].concat(), false)
+}
+
 /// Reads an entry; `None` if it is damaged or unknown. Times are the wall clock's.
 pub fn decode(bytes: &[u8]) -> Option<Entry<'_>> {
     let (op, rest) = bytes.split_first()?;
@@ -76,7 +87,10 @@ pub fn decode(bytes: &[u8]) -> Option<Entry<'_>> {
         SKIP => Entry::Update(Update::Begins(cursor.u64()?)),
         RESET => Entry::Update(Update::Reset(cursor.u64()?)),
         ADD_REQUEST => Entry::Request(rest),
-        REMOVE_REQUEST => Entry::RequestGone(rest),
+        REMOVE_REQUEST => {
+            let index = rest.strip_prefix(META_INDEX).and_then(|index| Cursor::new(index).u64());
+            index.map_or(Entry::RequestGone(rest), Entry::MetaIndex)
+        }
         _ => return None,
     })
 }

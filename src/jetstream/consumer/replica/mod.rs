@@ -408,6 +408,7 @@ impl Replica {
     pub(in crate::jetstream) fn defer_response(
         &self,
         assignment: &Arc<ConsumerAssignment>,
+        has_new_filters: bool,
     ) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
@@ -415,6 +416,8 @@ impl Replica {
         } else if !self.leads()
             && !assignment.config.sourcing
             && let Some((group, consumer)) = self.group().zip(self.consumer.upgrade())
+            // A successor that does not respond may still be skipping messages by the old filters.
+            && (!has_new_filters || group.applies_entry_before_successor())
         {
             let assignment = assignment.clone();
             group.respond_for_successor(move || consumer.respond_to(&assignment));

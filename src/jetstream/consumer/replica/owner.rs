@@ -9,7 +9,7 @@ use crate::jetstream::events::{self, PeerInfo};
 use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
-use crate::raft::core::Snapshot;
+use crate::raft::core::{LOST_QUORUM, Snapshot};
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::consumer::codec;
 use crate::store::consumer::core::ConsumerCore;
@@ -35,6 +35,8 @@ pub(super) struct CommittedState {
     pub last_times: (Option<i64>, Option<i64>),
     /// How many entries the last [pruning](Replica::prune) has left.
     pub kept: usize,
+    /// See [`Entry::MetaIndex`].
+    meta_index: u64,
 }
 
 impl CommittedState {
@@ -50,6 +52,7 @@ impl CommittedState {
             requests: BTreeSet::new(),
             last_times: (None, None),
             kept: 0,
+            meta_index: 0,
         }
     }
 
@@ -183,6 +186,7 @@ impl Replica {
                     }
                     Some(Entry::Request(reply)) => _ = committed.requests.insert(reply.into()),
                     Some(Entry::RequestGone(reply)) => _ = committed.requests.remove(reply),
+                    Some(Entry::MetaIndex(index)) => committed.meta_index = index,
                     None => return ApplyResult::Unreadable,
                 }
             }
@@ -239,6 +243,14 @@ impl Replica {
         ApplyResult::Done
     }
 
+    /// Keeps a new leader from skipping messages by outdated filters. The wait outlasts an election of the
+    /// meta group, but must end: that log may have been lost and begun again.
+    async fn await_filters(&self, group: &Arc<Group>) {
+        let Some(node) = self.node() else { return };
+        let index = self.committed.lock().meta_index;
+        node.await_applied(index, LOST_QUORUM, || self.lifecycle.has(group)).await;
+    }
+
     /// Handles an event that may block.
     fn handle(self: &Arc<Self>, consumer: &Arc<Consumer>, group: &Arc<Group>, event: &Event) {
         let _leading = self.leading.lock();
@@ -288,6 +300,9 @@ impl Owner for Replica {
             event => {
                 let own = group.clone();
                 group.finish_in_task(async move {
+                    if matches!(event, Event::Leader { leading: true, .. }) {
+                        self.await_filters(&own).await;
+                    }
                     self.handle(&consumer, &own, &event);
                     ApplyResult::Done
                 })

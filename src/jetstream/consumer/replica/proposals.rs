@@ -152,13 +152,17 @@ impl Consumer {
         });
     }
 
-    /// As the leader, proposes an entry without effect, so that a member that is absent now cannot win
-    /// the next election. Upstream has no such entry, but ignores the end of an unknown pull request.
-    pub(in crate::jetstream::consumer) fn propose_no_op(&self) {
+    /// As the leader, ties the consumer's log to the meta log, which has its configuration. A member
+    /// without this entry cannot win an election, and one with it waits for its table. Blocks.
+    pub(in crate::jetstream::consumer) fn propose_meta_index(&self) {
+        let node = self.replica().and_then(|replica| replica.node());
+        let Some(index) = node.and_then(|node| Some(node.meta_group()?.status().commit)) else {
+            return;
+        };
         self.publish(|posts| {
             let state = self.state.lock();
             if let Some(proposals) = &state.proposals {
-                proposals.propose(&[entries::encode_request(b"no request", false)], posts);
+                proposals.propose(&[entries::encode_meta_index(index)], posts);
             }
         });
     }

@@ -87,12 +87,8 @@ impl Replica {
         let awaited = if is_known { 0 } else { announcement.meta_index };
         self.awaited_meta_index.fetch_max(awaited, Ordering::Relaxed);
         node.ctx.tasks.clone().spawn_abortable(async move {
-            let clock = node.ctx.hub.env.clock();
             let is_heard = if self.leads() {
-                let began = clock.now();
-                while !node.has_applied(awaited) && clock.now().since(began) < TABLE_WAIT {
-                    clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
-                }
+                node.await_applied(awaited, TABLE_WAIT, || self.leads()).await;
                 true
             } else if std::mem::take(&mut announcement.relay) {
                 let mut answers =
