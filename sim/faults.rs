@@ -274,7 +274,7 @@ impl Injection {
         Ok(())
     }
 
-    /// Flips a bit in one of the files that have checksums.
+    /// Flips a bit in one of the files that have a checksum, or a copy with one.
     fn damage(&self) {
         let (sim, disk) = (&self.sim, self.node().host.disk());
         let mut files = disk.files();
@@ -283,7 +283,8 @@ impl Injection {
             let is_checked = name.ends_with(".blk") || name.starts_with("snap.");
             !content.is_empty()
                 && (is_checked
-                    || ["index.db", "trust.idx", "meta.inf", "meta.sum"].contains(&&*name))
+                    || ["index.db", "trust.idx", "tav.idx", "peers.idx", "meta.inf", "meta.sum"]
+                        .contains(&&*name))
         });
         if !files.is_empty() {
             let (path, content) = sim.pick(&files);

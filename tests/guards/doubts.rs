@@ -128,3 +128,17 @@ fn a_late_ack_of_a_lost_message_does_not_remove_its_successor() {
     assert_eq!(client.api_ok("STREAM.INFO.S", &Value::Null)["state"]["messages"], 1);
     assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1").body, b"new");
 }
+
+#[test]
+fn a_damaged_term_does_not_end_the_elections_of_a_group() {
+    let mut servers = five_messages();
+    servers[0].stop();
+    // The highest term that servers accept from each other.
+    let term = 1_u64 << 48;
+    fs::write(log_folder(&servers[0], "S-R3F").join("tav.idx"), term.to_le_bytes()).unwrap();
+    let mut client = servers[1].client("");
+    client.await_leader("STREAM", "S", |leader| ["n2", "n3"].contains(&leader));
+    servers[0].run();
+    client.move_leader("STREAM", "S", "n1");
+    assert_eq!(servers[0].client("").request("S", "", "new").json()["seq"], 6);
+}

@@ -59,7 +59,8 @@ fn decode_vote(bytes: &[u8]) -> Option<(u64, Option<PeerId>)> {
         }
     };
     let term = u64::from_le_bytes(*term);
-    (term <= NUMBER_MAX).then_some((term, vote))
+    // All members adopt a damaged term, so it must leave room for their elections.
+    (term <= NUMBER_MAX / 2).then_some((term, vote))
 }
 
 /// Reads term and vote; `None` if neither `tav.idx` nor `trust.idx` has them.
