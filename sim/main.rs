@@ -8,6 +8,7 @@ mod drills;
 mod extensions;
 mod family;
 mod faults;
+mod filters;
 mod ledger;
 mod mqtt;
 mod node;

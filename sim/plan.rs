@@ -88,6 +88,8 @@ pub struct Plan {
     pub extensions: &'static [Extension],
     /// A user and a stream have rate limits.
     pub has_rates: bool,
+    /// The filter of a consumer changes again and again.
+    pub changes_filters: bool,
     /// `None` syncs before each acknowledgement.
     pub sync_interval: Option<Duration>,
     pub sync_time: Duration,
@@ -163,6 +165,7 @@ impl Plan {
                 _ => &[],
             },
             has_rates: matches!(seed % 12, 3 | 11),
+            changes_filters: seed % 12 == 10,
             sync_interval: pick(rng, &[None, Some(2), Some(120)]).map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
             meta_compact: pick(rng, &[2, 8, 1024]),
@@ -201,7 +204,7 @@ impl Plan {
             plan.drill = Some(StaleReplica);
         }
         plan.focus(seed);
-        if plan.has_mqtt || !plan.extensions.is_empty() || plan.has_rates {
+        if plan.has_mqtt || !plan.extensions.is_empty() || plan.has_rates || plan.changes_filters {
             plan.spare_only_copies();
         }
         if plan.extensions.len() > 1 {

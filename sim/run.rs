@@ -2,6 +2,7 @@
 
 use crate::context::{Checked, Failure, PATIENCE, Phase, SECOND, Sim, TICK};
 use crate::extensions::Crew;
+use crate::filters::Filters;
 use crate::mqtt::Fleet;
 use crate::plan::Plan;
 use crate::rates::Floods;
@@ -35,6 +36,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     let fleet = sim.plan.has_mqtt.then(|| Fleet::start(sim));
     let crews: Vec<_> = sim.plan.extensions.iter().map(|it| Crew::start(sim, *it)).collect();
     let floods = sim.plan.has_rates.then(|| Floods::start(sim));
+    let filters = sim.plan.changes_filters.then(|| Filters::start(sim));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
     sim.spawn(faults::watch_predecessors);
@@ -57,6 +59,9 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     }
     if let Some(floods) = floods {
         floods.verify(sim).await?;
+    }
+    if let Some(filters) = filters {
+        filters.verify(sim).await?;
     }
     check_votes(sim)?;
     sim.enter(Phase::Over);
