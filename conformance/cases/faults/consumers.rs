@@ -4,7 +4,7 @@ use super::fleet::Fleet;
 use super::nemesis::files_below;
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{ELECTION, cluster};
-use crate::cases::server::jetstream_cluster::js::{consumer, sequences, stream};
+use crate::cases::server::jetstream_cluster::js::{consumer, named, sequences, stream};
 use crate::cases::server::jetstream_cluster::replicas::{
     hand_lead, log_dir, messages_dir, raft_group, replicas_hold, restart_with_snapshots,
 };
@@ -18,6 +18,7 @@ crate::cases! {
     better a_consumer_that_is_ahead_of_its_stream => "consumer-ahead",
     cluster servers_have_consumers_assigned_and_deleted => [],
     cluster acknowledged_messages_go_whoever_is_elected => [],
+    better a_paused_server_takes_over_with_the_new_filters => "old-filters",
     cluster no_consumer_is_placed_on_a_crashed_server => [],
 }
 
@@ -142,4 +143,49 @@ async fn no_consumer_is_placed_on_a_crashed_server(cx: Cx) {
         join_all(answers).await.iter().all(Option::is_some)
     })
     .await;
+}
+
+/// The changes, the messages and the hand-overs reach the resumed server at once.
+async fn a_paused_server_takes_over_with_the_new_filters(cx: Cx) {
+    let fleet = Fleet::of_processes(&cx, &["", "2.15.1", "2.15.1"]).await;
+    let (js, system) = (fleet.js(1), fleet.system_client(1).await);
+    let names = Vec::from_iter((0..12).map(|n| format!("S{n}")));
+    let filter = |name: &str, token: &str| json!({"filter_subject": format!("{name}.{token}")});
+    let create = async |name: &String| {
+        let more = json!({"retention": "interest", "subjects": [format!("{name}.*")]});
+        let (subject, config) = (format!("STREAM.CREATE.{name}"), stream(name, 3, more));
+        eventually(ELECTION, async || js.poll(&subject, config.clone()).await.is_some()).await;
+        js.consumer(name, "C", filter(name, "old")).await;
+        hand_lead(&js, name, 1).await;
+        hand_lead(&js, &format!("{name}.C"), 1).await;
+    };
+    join_all(names.iter().map(create)).await;
+    let prefer = |at| json!({"placement": {"preferred": named(at)}});
+    eventually(ELECTION, async || {
+        let leader = fleet.meta_leader_seen_by(1).await;
+        if leader == named(0) {
+            system.poll("META.LEADER.STEPDOWN", prefer(2)).await;
+        }
+        leader != named(0) && js.poll("STREAM.NAMES", Value::Null).await.is_some()
+    })
+    .await;
+
+    fleet.set_paused(0, true).await;
+    let change = async |name: &String| {
+        js.consumer(name, "C", filter(name, "new")).await;
+        js.publish(&format!("{name}.new"), "").await;
+        js.publish(&format!("{name}.old"), "").await;
+        js.poll(&format!("CONSUMER.LEADER.STEPDOWN.{name}.C"), prefer(0)).await;
+    };
+    join_all(names.iter().map(change)).await;
+    fleet.set_paused(0, false).await;
+
+    for name in &names {
+        eventually(ELECTION, async || fleet.replica(0, name).await["state"]["last_seq"] == 2).await;
+        // On upstream's server, chance decides.
+        if !cx.on_upstream() {
+            assert_eq!(sequences(&js.fetch(name, "C", 1).await), [1], "{name}");
+            assert_eq!(fleet.replica(0, name).await["state"]["first_seq"], 1, "{name}");
+        }
+    }
 }

@@ -6,6 +6,7 @@
 //! | `mod.rs` | start, proposals and shutdown |
 //! | `node.rs` | this server in its cluster: peers, messages, Raft traffic |
 //! | `meta_view.rs` | what other rooms may know of the meta group |
+//! | `read_index.rs` | how much of the meta log a recent table has |
 //! | `requests.rs` | requests to other servers |
 //! | `info.rs` | the `cluster` field of API responses |
 //! | `extensions.rs` | whether the leader runs the extensions |
@@ -47,6 +48,7 @@ mod meta_view;
 pub mod node;
 mod open;
 mod owner;
+mod read_index;
 mod reads;
 mod recent;
 pub mod requests;

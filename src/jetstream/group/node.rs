@@ -1,6 +1,7 @@
 //! This server as a member of its cluster: what its Raft groups share, and its messages to other
 //! servers.
 
+use super::read_index::Rounds;
 use super::requests::Inboxes;
 use super::{Group, Groups};
 use crate::base::lock::{Mutex, Rank};
@@ -34,6 +35,7 @@ pub struct Node {
     pub(in crate::jetstream) meta: Mutex<MetaState>,
     pub(super) meta_group: OnceLock<Arc<Group>>,
     pub(super) inboxes: Inboxes,
+    pub(super) read_rounds: Rounds,
     /// What this server does as the leader of migrating groups, by their names.
     pub(in crate::jetstream) migrations: Mutex<BTreeMap<String, migration::Status>>,
     peers: Mutex<Arc<Peers>>,
@@ -55,6 +57,7 @@ impl Node {
             meta: Mutex::new(Rank::Cluster, MetaState::default()),
             meta_group: OnceLock::new(),
             inboxes: Inboxes::default(),
+            read_rounds: Rounds::default(),
             migrations: Mutex::new(Rank::Leaf, BTreeMap::new()),
             peers: Mutex::new(Rank::Leaf, Arc::new(Peers::new(own))),
             endpoint: service::endpoint(&ctx.hub, me.clone()),

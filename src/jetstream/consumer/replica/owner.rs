@@ -7,6 +7,7 @@ use crate::broker::Posts;
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::{self, PeerInfo};
 use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
+use crate::jetstream::plan::consumer_config;
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::raft::core::{LOST_QUORUM, Snapshot};
@@ -243,12 +244,17 @@ impl Replica {
         ApplyResult::Done
     }
 
-    /// Keeps a new leader from skipping messages by outdated filters. The wait outlasts an election of the
-    /// meta group, but must end: that log may have been lost and begun again.
-    async fn await_filters(&self, group: &Arc<Group>) {
-        let Some(node) = self.node() else { return };
-        let index = self.committed.lock().meta_index;
-        node.await_applied(index, LOST_QUORUM, || self.lifecycle.has(group)).await;
+    /// Keeps the leader of `term` from skipping messages by outdated filters. Returns whether it may lead.
+    async fn await_filters(&self, consumer: &Consumer, group: &Arc<Group>, term: u64) -> bool {
+        let may_skip = consumer_config::filters(&consumer.config()).next().is_some();
+        let Some(node) = self.node().filter(|_| may_skip && term > 1) else { return true };
+        // The log's index is the second choice: snapshots and upstream's leaders leave it out, and the
+        // meta log may have been lost and begun again.
+        let changed_at = self.committed.lock().meta_index;
+        let index = node.meta_read_index().await.unwrap_or(changed_at);
+        let is_needed = || self.lifecycle.has(group) && group.led_term() == Some(term);
+        node.await_applied(index, LOST_QUORUM, is_needed).await;
+        node.has_applied(index.min(changed_at))
     }
 
     /// Handles an event that may block.
@@ -300,10 +306,13 @@ impl Owner for Replica {
             event => {
                 let own = group.clone();
                 group.finish_in_task(async move {
-                    if matches!(event, Event::Leader { leading: true, .. }) {
-                        self.await_filters(&own).await;
+                    if let Event::Leader { leading: true, term, .. } = event
+                        && !self.await_filters(&consumer, &own, term).await
+                    {
+                        own.step_down(None);
+                    } else {
+                        self.handle(&consumer, &own, &event);
                     }
-                    self.handle(&consumer, &own, &event);
                     ApplyResult::Done
                 })
             }

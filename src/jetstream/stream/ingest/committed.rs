@@ -17,6 +17,7 @@ use crate::jetstream::common::response;
 use crate::jetstream::errors;
 use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge};
 use crate::jetstream::stream::{Stream, retention};
+use crate::model::RetentionPolicy;
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::stream::{Filter, StoreError, seq_max};
 use crate::wire::subject::split_return_path;
@@ -41,6 +42,11 @@ pub enum Applied {
     },
     /// The next entry is the first new one, and the store has messages that no earlier one has.
     Unlogged {
+        /// How many entries are applied.
+        done: usize,
+    },
+    /// No known consumer wants the next message, but the table may be older than it.
+    Undecided {
         /// How many entries are applied.
         done: usize,
     },
@@ -80,6 +86,8 @@ enum ApplyError {
     Missing(u64),
     /// It may take long; see [`Pace::Brief`].
     Slow,
+    /// See [`Applied::Undecided`].
+    Undecided,
     Unreadable,
 }
 
@@ -95,6 +103,11 @@ pub struct OpenBatch {
     bytes: usize,
     /// One of its messages may purge others.
     may_purge: bool,
+}
+
+/// All replicas must draw the same number for a `random()` transform.
+fn shared_rng(message: &Message<'_>) -> Rng {
+    Rng::from_seed(message.last_seq ^ message.time_ns as u64)
 }
 
 impl Stream {
@@ -154,6 +167,10 @@ impl Turn<'_> {
                 return match obstacle {
                     ApplyError::Missing(last_seq) => Applied::Missing { last_seq, index, done },
                     ApplyError::Slow => self.leave_rest(entries, done),
+                    ApplyError::Undecided => {
+                        self.leave_rest(entries, done);
+                        Applied::Undecided { done }
+                    }
                     ApplyError::Unreadable => Applied::Unreadable,
                 };
             }
@@ -186,6 +203,7 @@ impl Turn<'_> {
                     let directives = Directives::read(message.headers);
                     pace.admit(directives.may_purge())?;
                     self.require(self.seq_before(&message))?;
+                    self.require_table(index, &message, pace)?;
                     self.apply_message(&message, &directives, None);
                     may_be_slow = directives.may_be_slow();
                 }
@@ -216,6 +234,34 @@ impl Turn<'_> {
 
     fn require(&self, seq: u64) -> Result<(), ApplyError> {
         if seq > self.store.last_seq() { Err(ApplyError::Missing(seq)) } else { Ok(()) }
+    }
+
+    /// Keeps an old table from dropping a message on which the leader has not decided.
+    fn require_table(
+        &self,
+        index: u64,
+        message: &Message<'_>,
+        pace: Pace,
+    ) -> Result<(), ApplyError> {
+        if self.rules.config.retention != RetentionPolicy::Interest
+            || message.wanted.is_some()
+            || message.is_skipped()
+            || self.seq_before(message) < self.store.last_seq()
+            || pace == Pace::Whole
+        {
+            return Ok(());
+        }
+        let Some(replica) = self.stream.replica() else { return Ok(()) };
+        let subject = self.rules.subject(message.subject, &mut shared_rng(message));
+        if self.readers.has_interest(&subject) {
+            return Ok(());
+        }
+        if replica.may_miss_consumers() {
+            replica.remove_leftovers_soon();
+        } else if !replica.has_table_for(index) {
+            return Err(ApplyError::Undecided);
+        }
+        Ok(())
     }
 
     /// The sequence that a message follows.
@@ -266,9 +312,10 @@ impl Turn<'_> {
         body: Body<'_>,
         pace: Pace,
     ) -> Result<(), ApplyError> {
-        let read = |it: Message<'_>| (it.last_seq, Directives::read(it.headers).may_purge());
-        let read = body.message(&mut Vec::new()).map(read);
-        let (before, may_purge) = read.ok_or_else(|| self.unknown_entry(data))?;
+        let mut buffer = Vec::new();
+        let message = body.message(&mut buffer).ok_or_else(|| self.unknown_entry(data))?;
+        let (before, may_purge) = (message.last_seq, Directives::read(message.headers).may_purge());
+        self.require_table(index, &message, pace)?;
         let is_slow = |open: &mut OpenBatch| open.may_purge || open.bytes >= LONG_STEP_BYTES;
         pace.admit(ends && (may_purge || self.open_batch().is_some_and(is_slow)))?;
         let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
@@ -387,9 +434,7 @@ impl Turn<'_> {
             }
             return Ok(());
         }
-        // All replicas must draw the same number for a `random()` transform.
-        let mut rng = Rng::from_seed(message.last_seq ^ message.time_ns as u64);
-        let subject = self.rules.subject(message.subject, &mut rng);
+        let subject = self.rules.subject(message.subject, &mut shared_rng(message));
         let mut checked = Checked::new(subject, message.headers, message.payload, directives);
         checked.time_ns = Some(message.time_ns);
         checked.ttl_s = asked_ttl_s(directives).unwrap_or(0);

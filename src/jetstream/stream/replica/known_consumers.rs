@@ -2,11 +2,14 @@
 //!
 //! A new leader does once its table has been recent. From then on it needs no meta leader: a new
 //! consumer or filter is confirmed only after the leader has answered its announcement.
+//!
+//! Upstream's leaders leave the decision to each follower. Ours updates its table before it drops a
+//! message.
 
 use super::Replica;
 use crate::base::{Mono, json};
 use crate::jetstream::common::questions::Question;
-use crate::jetstream::group::Node;
+use crate::jetstream::group::{Group, Node};
 use crate::jetstream::plan::consumer_config;
 use crate::raft::core::{HEARTBEAT, LOST_QUORUM};
 use crate::store::file::hash::KeyedHash;
@@ -20,7 +23,7 @@ use std::time::Duration;
 const REPEAT: Duration = Duration::from_millis(100);
 /// A leader that has not answered for this long has lost its majority.
 const ANSWER_TIMEOUT: Duration = LOST_QUORUM.saturating_add(HEARTBEAT);
-/// How long a leader waits for its table before it answers. Until then it stores unwanted messages.
+/// How long a replica waits for its table. Until that has caught up, it stores unwanted messages.
 const TABLE_WAIT: Duration = Duration::from_millis(500);
 
 /// Tells a stream's replicas of a new or updated consumer. It is sent as an info request, so that
@@ -47,6 +50,28 @@ impl Replica {
     /// Drops no message until the table's lease reaches `time`.
     pub(super) fn await_table_of(&self, time: Mono) {
         self.awaited_table_time.fetch_max(time.0, Ordering::Relaxed);
+    }
+
+    /// Whether [`Replica::update_table`] has run since the stream's entry at `index` was committed.
+    pub fn has_table_for(&self, index: u64) -> bool {
+        index <= self.table_covers.load(Ordering::Relaxed)
+    }
+
+    /// Waits for the consumers that were confirmed before the group's committed entries. If that takes
+    /// long, drops no message until they are known. Blocks.
+    pub(super) async fn update_table(&self, group: &Arc<Group>) {
+        let commit = group.status().commit;
+        if let Some(node) = self.node() {
+            if let Some(index) = node.meta_read_index().await {
+                node.await_applied(index, TABLE_WAIT, || self.lifecycle.has(group)).await;
+                // An index that is not committed may never be reached.
+                let committed = node.meta_group().map_or(0, |meta| meta.status().commit);
+                self.awaited_meta_index.fetch_max(index.min(committed), Ordering::Relaxed);
+            } else {
+                self.await_table_of(node.ctx.hub.env.clock().now());
+            }
+        }
+        self.table_covers.store(commit, Ordering::Relaxed);
     }
 
     /// The announcement of a consumer that runs here. Blocks.

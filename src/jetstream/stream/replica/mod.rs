@@ -82,6 +82,8 @@ pub struct Replica {
     awaited_table_time: AtomicU64,
     /// No message is dropped until the table has the meta log up to here.
     awaited_meta_index: AtomicU64,
+    /// See [`Replica::has_table_for`].
+    table_covers: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
     direct_check_scheduled: AtomicBool,
     /// The catch-ups that it serves, by peer.
@@ -173,6 +175,7 @@ impl Stream {
             undecided_from: AtomicU64::new(u64::MAX),
             awaited_table_time: AtomicU64::new(0),
             awaited_meta_index: AtomicU64::new(0),
+            table_covers: AtomicU64::new(0),
             direct_check_scheduled: AtomicBool::new(false),
             only_copy: Mutex::new(Rank::Leaf, only_copy::OnlyCopy::default()),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),

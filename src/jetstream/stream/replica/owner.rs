@@ -117,6 +117,9 @@ impl Replica {
                         return ApplyResult::Stopped;
                     }
                 }
+                if matches!(applied, Applied::Undecided { .. }) {
+                    self.update_table(&own).await;
+                }
                 if !self.lifecycle.has(&own) {
                     return ApplyResult::Stopped;
                 }
@@ -215,7 +218,10 @@ fn conclude(
     applied: Applied,
 ) -> ControlFlow<ApplyResult, usize> {
     ControlFlow::Break(match applied {
-        Applied::Missing { done, .. } | Applied::Slow { done } | Applied::Unlogged { done } => {
+        Applied::Missing { done, .. }
+        | Applied::Slow { done }
+        | Applied::Unlogged { done }
+        | Applied::Undecided { done } => {
             return ControlFlow::Continue(done);
         }
         Applied::All => ApplyResult::Done,
@@ -244,6 +250,8 @@ impl Owner for Replica {
         match event {
             Event::Committed(entries) => self.apply(stream, group, entries, posts),
             Event::LeaderAt(index) => {
+                // The group may be a new one, whose indexes begin again.
+                self.table_covers.store(0, std::sync::atomic::Ordering::Relaxed);
                 self.opened.note_leader_at(index, group.elected_term().is_some());
                 ApplyResult::Done
             }

@@ -1,0 +1,53 @@
+//! How far this server must apply the meta log to know all that was confirmed to clients.
+//!
+//! A recent heartbeat does not show that: after a pause, old ones arrive. Upstream's leaders have no
+//! request for their commit index. But an answer of the meta leader arrives after all entries that it
+//! has sent, since both travel in the system account.
+
+use super::{Group, Node};
+use crate::raft::core::HEARTBEAT;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// A meta leader that is up is heard within this time.
+const LEADER_WAIT: Duration = HEARTBEAT.saturating_mul(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Lets all callers that wait at the same time share one round trip.
+#[derive(Debug, Default)]
+pub struct Rounds {
+    begun: AtomicU64,
+    /// The number and result of the last round. It is locked while the next one runs.
+    last: tokio::sync::Mutex<(u64, Option<u64>)>,
+}
+
+impl Node {
+    /// An index of the meta log that covers all that was committed before this call; `None` if no meta
+    /// leader answers soon. Blocks.
+    pub async fn meta_read_index(&self) -> Option<u64> {
+        let (meta, clock) = (self.meta_group()?, self.ctx.hub.env.clock());
+        let (began, too_old) = (clock.now(), self.read_rounds.begun.load(Ordering::SeqCst));
+        let mut last = self.read_rounds.last.lock().await;
+        loop {
+            let (index, waited) = (last.1.filter(|_| last.0 > too_old), clock.now().since(began));
+            if index.is_some() || waited >= LEADER_WAIT {
+                return index;
+            }
+            let round = self.read_rounds.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            *last = (round, self.ask_meta_leader(meta).await);
+            if last.1.is_none() {
+                clock.sleep(Duration::from_millis(1) + waited / 8).await;
+            }
+        }
+    }
+
+    async fn ask_meta_leader(&self, meta: &Group) -> Option<u64> {
+        let leader = meta.leader()?;
+        if leader != self.id {
+            let subject = format!("$SYS.REQ.SERVER.{}.IDZ", self.peers().get(leader)?.id);
+            self.request_all(&[subject], b"").next(ANSWER_TIMEOUT).await?;
+        }
+        let has_read_all = !meta.mailbox.is_busy() && meta.leader() == Some(leader);
+        Some(self.meta_contact(ANSWER_TIMEOUT).filter(|_| has_read_all)?.last_index)
+    }
+}
