@@ -26,6 +26,7 @@ pub async fn before_verifying(sim: &Rc<Sim>) -> Checked {
         Some(Drill::Replace) => replace(sim).await,
         Some(Drill::StaleReplica) => stale_replica(sim).await,
         Some(Drill::MissedDeletion) => missed_deletion(sim).await,
+        Some(Drill::DamagedMinority) => damaged_minority(sim).await,
         Some(Drill::Blackout) => blackout(sim).await,
         _ => Ok(()),
     }
@@ -147,6 +148,34 @@ async fn stale_replica(sim: &Rc<Sim>) -> Checked {
     wiped.start(sim);
     sim.sleep(30 * SECOND).await;
     whole.start(sim);
+    Ok(())
+}
+
+/// Two of five servers return with flipped bits in half of their files. All groups go on.
+async fn damaged_minority(sim: &Rc<Sim>) -> Checked {
+    sim.world.count("drill: damaged minority");
+    let victims = &sim.nodes[sim.world.below(4) as usize..][..2];
+    for node in victims {
+        if sim.one_in(2) {
+            node.stop(sim, false).await?;
+        }
+        node.process().die(Death::Kill);
+        node.may_set_aside.set(true);
+        let disk = node.host.disk();
+        for (path, content) in disk.files() {
+            if !content.is_empty() && sim.one_in(2) {
+                let bits = [(); 2].map(|()| sim.world.below(8 * content.len() as u64));
+                sim.note(format_args!("{}: bits {bits:?} of {} flip", node.name(), path.display()));
+                bits.iter().for_each(|bit| disk.flip_bit(&path, *bit).expect("the file has it"));
+            }
+        }
+    }
+    sim.sleep(sim.up_to(10 * SECOND)).await;
+    victims.iter().for_each(|node| node.start(sim));
+    sim.within(PATIENCE, "unhealthy", async || sim.health().await).await?;
+    for node in &sim.nodes {
+        sim.within(30 * SECOND, "unsettled", async || node.knows_leaders(sim).await).await?;
+    }
     Ok(())
 }
 

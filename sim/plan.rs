@@ -72,6 +72,7 @@ pub enum Drill {
     Replace,
     StaleReplica,
     MissedDeletion,
+    DamagedMinority,
     Blackout,
     Rollback,
     UnknownEntry,
@@ -236,6 +237,14 @@ impl Plan {
                     (Duration::from_millis(25), Duration::from_secs(20));
                 return;
             }
+            // Only groups of five bear the damage of two servers.
+            20 => {
+                (self.servers, self.replicas, self.in_memory) = (5, vec![5], false);
+                (self.shapes, self.changes) =
+                    (vec![Shape::Log, Shape::WorkQueue], vec![Change::StepDown]);
+                (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::DamagedMinority));
+                return;
+            }
             9 => (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::MissedDeletion)),
             14 if self.servers == 3 => {
                 (self.shapes, self.changes) = (vec![Shape::Log], vec![Change::StepDown]);
@@ -280,7 +289,7 @@ impl Plan {
                 !self.in_memory && self.sync_interval.is_some_and(|it| it.as_secs() < 10)
             }
             // The meta group needs a leader while two servers are of no use.
-            Drill::StaleReplica => !self.in_memory && self.servers == 5,
+            Drill::StaleReplica | Drill::DamagedMinority => !self.in_memory && self.servers == 5,
             Drill::MissedDeletion => !self.in_memory,
             Drill::Rollback => !self.in_memory && self.servers == 3,
             Drill::HandOver | Drill::Replace | Drill::UnknownEntry | Drill::PlannedWork => true,
