@@ -20,7 +20,9 @@ use crate::store::file::consumer_store::{self, FileConsumerStore, Place};
 use crate::store::file::consumers::{self, ConsumerError};
 use crate::store::file::layout;
 use crate::store::stream::StoreError;
+use std::fmt::Display;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Whether a consumer lives in memory, without files.
@@ -96,11 +98,24 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
     let keys = stream.ctx.keys(&account.account.name);
     // In a cluster the assignment has the configuration, and creates the consumer again with its
     // state.
+    let set_aside = |path: &Path, problem: &dyn Display| {
+        log.warn(format_args!("{}: {problem}", path.display()));
+        fs.rename(path, &path.with_file_name(layout::DAMAGED_META)).is_ok()
+    };
+    let is_assigned = |name: &str| {
+        account
+            .node()
+            .and_then(|it| it.consumer(&account.account.name, &stream.name, name))
+            .is_some()
+    };
     let is_replaced = |found: &consumers::Consumer| match &found.info {
         _ if !stream.ctx.is_clustered() => false,
-        Err(ConsumerError::Meta { path, source }) => {
-            log.warn(format_args!("{}: {source}", path.display()));
-            fs.rename(path, &path.with_file_name(layout::DAMAGED_META)).is_ok()
+        Err(ConsumerError::Meta { path, source }) => set_aside(path, source),
+        // Decryption has checked an encrypted file, and an empty checksum only shows a power loss.
+        Ok(_) if !found.sum_matches && keys.is_none() && is_assigned(&found.name) => {
+            let folder = layout::consumer(&dir, &found.name);
+            fs.metadata(&folder.join(layout::META_SUM)).is_ok_and(|sum| sum.len > 0)
+                && set_aside(&folder.join(layout::META), &"does not match its checksum")
         }
         other => matches!(other, Err(ConsumerError::File(e)) if e.is_not_found()),
     };
