@@ -169,10 +169,11 @@ impl State {
             !entry.is_empty() && self.log.as_ref().is_some_and(|log| !log.is_marked())
         };
         match input {
+            _ if !core.is_vote_saved() => true,
             Input::Live(entry, _) => {
                 entry.header.sender_term() > core.term() || core.is_doubtful() || marks(entry)
             }
-            Input::CatchUp(entry, ..) => marks(entry),
+            Input::CatchUp(entry, ..) => entry.header.sender_term() > core.term() || marks(entry),
             Input::VoteRequest(request, _) => {
                 request.candidate != core.id() && request.term >= core.term()
             }

@@ -361,6 +361,11 @@ impl Core {
         self.vote
     }
 
+    /// Whether the term and vote are those on disk. After damage, the term may come from the log.
+    pub fn is_vote_saved(&self) -> bool {
+        self.saved == (self.term, self.vote)
+    }
+
     /// Whether this member has voted in the election of its leader, since it started.
     pub fn has_elected_leader(&self) -> bool {
         self.is_vote_cast && self.vote == self.leader
@@ -412,7 +417,7 @@ impl Core {
 
     /// Saves term and vote if they have changed.
     fn save_vote(&mut self) {
-        if self.saved != (self.term, self.vote) {
+        if !self.is_vote_saved() {
             self.saved = (self.term, self.vote);
             self.actions.push(Action::SaveVote { term: self.term, vote: self.vote });
         }
