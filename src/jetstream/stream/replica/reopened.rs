@@ -12,7 +12,7 @@
 use crate::base::lock::{Mutex, Rank};
 use crate::jetstream::stream::Stream;
 use crate::store::stream::{Filter, StoredMessage, StreamStore};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// How far a replica has applied its log.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +31,9 @@ pub(super) struct Opened {
     progress: Mutex<Progress>,
     /// Whether a message is new only if its time says so, too.
     needs_clock: AtomicBool,
+    /// The clock has shown the messages up to here to be old. After a clock step, times are out of
+    /// order, and a later search could call a message new that was delivered as an old one.
+    old_by_clock: AtomicU64,
     /// The log may have lost its end, and has not reached the store's last message again.
     is_end_in_doubt: AtomicBool,
 }
@@ -42,6 +45,7 @@ impl Opened {
             time_ns: stream.ctx.now_ns(),
             progress,
             needs_clock: AtomicBool::new(true),
+            old_by_clock: AtomicU64::new(0),
             is_end_in_doubt: AtomicBool::new(false),
         }
     }
@@ -128,9 +132,15 @@ impl Stream {
         if !opened.needs_clock.load(Ordering::Relaxed) {
             return Some(last_old_seq + 1);
         }
-        let (from, mut message) = (store.seq_from_time(opened.time_ns), StoredMessage::default());
-        store.load_next(Filter::All, from.max(last_old_seq + 1), &mut message).ok()?;
-        (message.time_ns >= opened.time_ns).then_some(message.seq)
+        let next = last_old_seq.max(opened.old_by_clock.load(Ordering::Relaxed)).saturating_add(1);
+        let (by_time, mut message) =
+            (store.seq_from_time(opened.time_ns), StoredMessage::default());
+        let first = [next, by_time.max(next)].into_iter().find_map(|from| {
+            store.load_next(Filter::All, from, &mut message).ok()?;
+            (message.time_ns >= opened.time_ns).then_some(message.seq)
+        });
+        opened.old_by_clock.store(first.map_or(store.last_seq(), |seq| seq - 1), Ordering::Relaxed);
+        first
     }
 
     /// Whether the message with this sequence may have been published after this replica was opened.
@@ -162,6 +172,7 @@ impl Stream {
             && let Progress::New { last_old_seq } = &mut *replica.opened.progress.lock()
         {
             *last_old_seq = seq.min(*last_old_seq);
+            replica.opened.old_by_clock.fetch_min(seq, Ordering::Relaxed);
         }
     }
 }
