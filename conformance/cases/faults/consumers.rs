@@ -19,6 +19,7 @@ crate::cases! {
     cluster servers_have_consumers_assigned_and_deleted => [],
     cluster acknowledged_messages_go_whoever_is_elected => [],
     better a_paused_server_takes_over_with_the_new_filters => "old-filters",
+    cluster unwanted_messages_displace_nothing_on_a_follower => [],
     cluster no_consumer_is_placed_on_a_crashed_server => [],
 }
 
@@ -187,5 +188,31 @@ async fn a_paused_server_takes_over_with_the_new_filters(cx: Cx) {
             assert_eq!(sequences(&js.fetch(name, "C", 1).await), [1], "{name}");
             assert_eq!(fleet.replica(0, name).await["state"]["first_seq"], 1, "{name}");
         }
+    }
+}
+
+/// The follower gets the messages right after its start, mostly before it has heard the meta leader.
+async fn unwanted_messages_displace_nothing_on_a_follower(cx: Cx) {
+    crate::exercises!("gap_areas", "4.6");
+    let mut fleet = Fleet::of_processes(&cx, &["", "2.15.1", "2.15.1"]).await;
+    let js = fleet.js(1);
+    let config =
+        stream("S", 3, json!({"retention": "interest", "subjects": ["S.*"], "max_msgs": 5}));
+    eventually(ELECTION, async || js.poll("STREAM.CREATE.S", config.clone()).await.is_some()).await;
+    js.consumer("S", "C", json!({"filter_subject": "S.wanted"})).await;
+    hand_lead(&js, "S", 1).await;
+    js.publish("S.wanted", "").await;
+    eventually(ELECTION, async || fleet.replica(0, "S").await["state"]["messages"] == 1).await;
+    for _ in 0..3 {
+        fleet.stop(0).await;
+        js.publish_many("S.other", 20).await;
+        let missed = js.publish_at_last("S.other", "").await;
+        fleet.start(0).await;
+        eventually(ELECTION, async || {
+            js.publish_at_last("S.other", "").await;
+            fleet.replica(0, "S").await["state"]["last_seq"].as_u64() >= Some(missed)
+        })
+        .await;
+        assert_eq!(fleet.replica(0, "S").await["state"]["first_seq"], 1);
     }
 }

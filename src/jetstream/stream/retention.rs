@@ -28,6 +28,18 @@ pub fn is_wanted(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
     has_interest(stream, readers, subject, || uninformed_replica(stream).is_some())
 }
 
+/// As [`is_wanted`], for a committed message on which an upstream leader has not decided.
+pub fn is_wanted_by_follower(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
+    let keeps_all = || !has_size_limit(stream) && uninformed_replica(stream).is_some();
+    has_interest(stream, readers, subject, keeps_all)
+}
+
+/// Whether an unwanted message can displace a wanted one.
+pub fn has_size_limit(stream: &Stream) -> bool {
+    let config = stream.config();
+    config.max_msgs > 0 || config.max_bytes > 0
+}
+
 /// As [`is_wanted`], for a message that the leader has just stored at `seq`.
 pub fn is_still_wanted(stream: &Stream, readers: &Readers, subject: &[u8], seq: u64) -> bool {
     has_interest(stream, readers, subject, || defers_from(stream, seq))

@@ -256,10 +256,11 @@ impl Turn<'_> {
         if self.readers.has_interest(&subject) {
             return Ok(());
         }
+        if replica.must_update_table(index) {
+            return Err(ApplyError::Undecided);
+        }
         if replica.may_miss_consumers() {
             replica.remove_leftovers_soon();
-        } else if !replica.has_table_for(index) {
-            return Err(ApplyError::Undecided);
         }
         Ok(())
     }
@@ -447,10 +448,11 @@ impl Turn<'_> {
             let name = &self.stream.name;
             self.stream.ctx.hub.log.debug(format_args!("Stream {name}: {e}"));
         }
-        let seq = match message.wanted {
-            Some(wanted) => self.apply_if(wanted, &checked)?,
-            None => self.apply(&checked)?,
-        };
+        let wanted = message.wanted.unwrap_or_else(|| {
+            self.rules.config.retention != RetentionPolicy::Interest
+                || retention::is_wanted_by_follower(self.stream, self.readers, &checked.subject)
+        });
+        let seq = self.apply_if(wanted, &checked)?;
         // A fast batch sends its own acks.
         let is_fast = self.note_fast(message.reply, seq, message.time_ns);
         if self.sends_acks() {

@@ -11,6 +11,7 @@ use crate::base::{Mono, json};
 use crate::jetstream::common::questions::Question;
 use crate::jetstream::group::{Group, Node};
 use crate::jetstream::plan::consumer_config;
+use crate::jetstream::stream::{Stream, retention};
 use crate::raft::core::{HEARTBEAT, LOST_QUORUM};
 use crate::store::file::hash::KeyedHash;
 use crate::store::stream::Filter;
@@ -52,18 +53,22 @@ impl Replica {
         self.awaited_table_time.fetch_max(time.0, Ordering::Relaxed);
     }
 
-    /// Whether [`Replica::update_table`] has run since the stream's entry at `index` was committed.
-    pub fn has_table_for(&self, index: u64) -> bool {
-        index <= self.table_covers.load(Ordering::Relaxed)
+    /// Whether the stream's entry at `index` has to wait for [`Replica::update_table`]. After a wait in
+    /// vain, none does until the table has caught up.
+    pub fn must_update_table(&self, index: u64) -> bool {
+        let covered = self.table_covers.load(Ordering::Relaxed);
+        index > covered && (covered == 0 || !self.may_miss_consumers())
     }
 
     /// Waits for the consumers that were confirmed before the group's committed entries. If that takes
-    /// long, drops no message until they are known. Blocks.
-    pub(super) async fn update_table(&self, group: &Arc<Group>) {
+    /// long, the replica [may miss some](Replica::may_miss_consumers). Blocks.
+    pub(super) async fn update_table(&self, stream: &Stream, group: &Arc<Group>) {
         let commit = group.status().commit;
         if let Some(node) = self.node() {
             if let Some(index) = node.meta_read_index().await {
-                node.await_applied(index, TABLE_WAIT, || self.lifecycle.has(group)).await;
+                // With a limit, keeping all messages meanwhile is not safe either.
+                let wait = if retention::has_size_limit(stream) { LOST_QUORUM } else { TABLE_WAIT };
+                node.await_applied(index, wait, || self.lifecycle.has(group)).await;
                 // An index that is not committed may never be reached.
                 let committed = node.meta_group().map_or(0, |meta| meta.status().commit);
                 self.awaited_meta_index.fetch_max(index.min(committed), Ordering::Relaxed);

@@ -82,7 +82,7 @@ pub struct Replica {
     awaited_table_time: AtomicU64,
     /// No message is dropped until the table has the meta log up to here.
     awaited_meta_index: AtomicU64,
-    /// See [`Replica::has_table_for`].
+    /// The group's commit index before the last [`Replica::update_table`] under this leader, or 0.
     table_covers: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
     direct_check_scheduled: AtomicBool,

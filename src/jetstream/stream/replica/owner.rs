@@ -118,7 +118,7 @@ impl Replica {
                     }
                 }
                 if matches!(applied, Applied::Undecided { .. }) {
-                    self.update_table(&own).await;
+                    self.update_table(&stream, &own).await;
                 }
                 if !self.lifecycle.has(&own) {
                     return ApplyResult::Stopped;
