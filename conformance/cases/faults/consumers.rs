@@ -20,6 +20,7 @@ crate::cases! {
     cluster acknowledged_messages_go_whoever_is_elected => [],
     better a_paused_server_takes_over_with_the_new_filters => "old-filters",
     cluster unwanted_messages_displace_nothing_on_a_follower => [],
+    better a_later_consumer_makes_no_follower_evict => "old-filters",
     cluster no_consumer_is_placed_on_a_crashed_server => [],
 }
 
@@ -214,5 +215,42 @@ async fn unwanted_messages_displace_nothing_on_a_follower(cx: Cx) {
         })
         .await;
         assert_eq!(fleet.replica(0, "S").await["state"]["first_seq"], 1);
+    }
+}
+
+/// The follower knows the second consumer when it gets the messages that nobody wanted before.
+async fn a_later_consumer_makes_no_follower_evict(cx: Cx) {
+    let mut fleet = Fleet::of_processes(&cx, &["", "2.15.1", "2.15.1"]).await;
+    let js = fleet.js(1);
+    let limits = [("M", "max_msgs", 5), ("B", "max_bytes", 200)];
+    for (name, limit, max) in limits {
+        let more = json!({"retention": "interest", "subjects": [format!("{name}.*")], limit: max});
+        let (subject, config) = (format!("STREAM.CREATE.{name}"), stream(name, 3, more));
+        eventually(ELECTION, async || js.poll(&subject, config.clone()).await.is_some()).await;
+        js.consumer(name, "C", json!({"filter_subject": format!("{name}.wanted")})).await;
+        hand_lead(&js, name, 1).await;
+        js.publish(&format!("{name}.wanted"), "").await;
+        eventually(ELECTION, async || fleet.replica(0, name).await["state"]["messages"] == 1).await;
+    }
+    fleet.stop(0).await;
+    eventually(ELECTION, async || js.poll("STREAM.NAMES", Value::Null).await.is_some()).await;
+    for (name, ..) in limits {
+        js.publish_many(&format!("{name}.other"), 20).await;
+        js.consumer(name, "D", json!({"filter_subject": format!("{name}.other")})).await;
+        js.publish(&format!("{name}.other"), "").await;
+    }
+    fleet.start(0).await;
+    for (name, ..) in limits {
+        let state = async |at| fleet.replica(at, name).await["state"].clone();
+        eventually(ELECTION, async || state(0).await["last_seq"] == 22).await;
+        // On upstream's server, chance decides.
+        if !cx.on_upstream() {
+            let found = state(0).await;
+            assert!(found["first_seq"] == 1 && found["messages"] == 2, "{name}: {found}");
+        }
+        // Wanted messages still evict what they evict on the leader.
+        js.publish_many(&format!("{name}.wanted"), 20).await;
+        eventually(ELECTION, async || state(0).await["last_seq"] == 42).await;
+        assert_eq!(state(0).await["first_seq"], state(1).await["first_seq"], "{name}");
     }
 }

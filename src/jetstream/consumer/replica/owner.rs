@@ -309,7 +309,10 @@ impl Owner for Replica {
                     if let Event::Leader { leading: true, term, .. } = event
                         && !self.await_filters(&consumer, &own, term).await
                     {
-                        own.step_down(None);
+                        // A later term has an event of its own.
+                        if own.led_term() == Some(term) {
+                            own.step_down(None);
+                        }
                     } else {
                         self.handle(&consumer, &own, &event);
                     }

@@ -8,6 +8,7 @@ use super::answers::AckFields;
 use super::check::{Checked, Origin, asked_ttl_s};
 use super::counters::Counter;
 use super::directives::{Directives, given};
+use super::undecided::{Growth, Lookup};
 use super::{SLOW_TURN, Turn};
 use crate::base::Rng;
 use crate::base::limits::LONG_STEP_BYTES;
@@ -17,7 +18,6 @@ use crate::jetstream::common::response;
 use crate::jetstream::errors;
 use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge};
 use crate::jetstream::stream::{Stream, retention};
-use crate::model::RetentionPolicy;
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::stream::{Filter, StoreError, seq_max};
 use crate::wire::subject::split_return_path;
@@ -45,8 +45,10 @@ pub enum Applied {
         /// How many entries are applied.
         done: usize,
     },
-    /// No known consumer wants the next message, but the table may be older than it.
+    /// The next message has to wait for another server.
     Undecided {
+        /// What it waits for.
+        lookup: Lookup,
         /// How many entries are applied.
         done: usize,
     },
@@ -87,7 +89,7 @@ enum ApplyError {
     /// It may take long; see [`Pace::Brief`].
     Slow,
     /// See [`Applied::Undecided`].
-    Undecided,
+    Undecided(Lookup),
     Unreadable,
 }
 
@@ -103,10 +105,11 @@ pub struct OpenBatch {
     bytes: usize,
     /// One of its messages may purge others.
     may_purge: bool,
+    growth: Growth,
 }
 
 /// All replicas must draw the same number for a `random()` transform.
-fn shared_rng(message: &Message<'_>) -> Rng {
+pub(super) fn shared_rng(message: &Message<'_>) -> Rng {
     Rng::from_seed(message.last_seq ^ message.time_ns as u64)
 }
 
@@ -154,6 +157,7 @@ impl Turn<'_> {
         // leader's proposals.
         let term = entries.last().map_or(0, |last| last.header.term);
         pipeline.leading.take_if(|leading| leading.term < term);
+        pipeline.undecided.enter_term(term);
         let items =
             entries.iter().flat_map(|entry| entry.entries().map(|item| (entry.index(), item)));
         let early_end = self.stream.ctx.hub.env.buggify("commit in parts").then_some(skipped + 1);
@@ -167,9 +171,9 @@ impl Turn<'_> {
                 return match obstacle {
                     ApplyError::Missing(last_seq) => Applied::Missing { last_seq, index, done },
                     ApplyError::Slow => self.leave_rest(entries, done),
-                    ApplyError::Undecided => {
+                    ApplyError::Undecided(lookup) => {
                         self.leave_rest(entries, done);
-                        Applied::Undecided { done }
+                        Applied::Undecided { lookup, done }
                     }
                     ApplyError::Unreadable => Applied::Unreadable,
                 };
@@ -203,7 +207,7 @@ impl Turn<'_> {
                     let directives = Directives::read(message.headers);
                     pace.admit(directives.may_purge())?;
                     self.require(self.seq_before(&message))?;
-                    self.require_table(index, &message, pace)?;
+                    self.require_decision(index, &message, Some(Growth::default()), pace)?;
                     self.apply_message(&message, &directives, None);
                     may_be_slow = directives.may_be_slow();
                 }
@@ -236,33 +240,24 @@ impl Turn<'_> {
         if seq > self.store.last_seq() { Err(ApplyError::Missing(seq)) } else { Ok(()) }
     }
 
-    /// Keeps an old table from dropping a message on which the leader has not decided.
-    fn require_table(
-        &self,
+    /// Checks that a message needs no [`Lookup`], and returns its growth. If it is to be stored now,
+    /// `staged` is the growth of its batch so far.
+    fn require_decision(
+        &mut self,
         index: u64,
         message: &Message<'_>,
+        staged: Option<Growth>,
         pace: Pace,
-    ) -> Result<(), ApplyError> {
-        if self.rules.config.retention != RetentionPolicy::Interest
-            || message.wanted.is_some()
-            || message.is_skipped()
-            || self.seq_before(message) < self.store.last_seq()
-            || pace == Pace::Whole
-        {
-            return Ok(());
+    ) -> Result<Growth, ApplyError> {
+        if pace == Pace::Whole {
+            return Ok(Growth::default());
         }
-        let Some(replica) = self.stream.replica() else { return Ok(()) };
-        let subject = self.rules.subject(message.subject, &mut shared_rng(message));
-        if self.readers.has_interest(&subject) {
-            return Ok(());
+        let seq = self.seq_before(message).saturating_add(1);
+        let growth = self.require_table(index, seq, message).map_err(ApplyError::Undecided)?;
+        if let Some(staged) = staged {
+            self.require_room(index, seq, staged + growth).map_err(ApplyError::Undecided)?;
         }
-        if replica.must_update_table(index) {
-            return Err(ApplyError::Undecided);
-        }
-        if replica.may_miss_consumers() {
-            replica.remove_leftovers_soon();
-        }
-        Ok(())
+        Ok(growth)
     }
 
     /// The sequence that a message follows.
@@ -316,14 +311,16 @@ impl Turn<'_> {
         let mut buffer = Vec::new();
         let message = body.message(&mut buffer).ok_or_else(|| self.unknown_entry(data))?;
         let (before, may_purge) = (message.last_seq, Directives::read(message.headers).may_purge());
-        self.require_table(index, &message, pace)?;
+        let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
+        let staged = self.open_batch().filter(is_next).map(|open| open.growth).unwrap_or_default();
+        let growth = self.require_decision(index, &message, ends.then_some(staged), pace)?;
         let is_slow = |open: &mut OpenBatch| open.may_purge || open.bytes >= LONG_STEP_BYTES;
         pace.admit(ends && (may_purge || self.open_batch().is_some_and(is_slow)))?;
-        let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
         if let Some(open) = self.open_batch().filter(is_next) {
             open.entries.push(data.to_vec());
             open.bytes += data.len();
             open.may_purge |= may_purge;
+            open.growth = staged + growth;
             return Ok(());
         }
         self.reject_open();
@@ -332,7 +329,7 @@ impl Turn<'_> {
         let Some(pipeline) = &mut self.ingest.pipeline else { return Ok(()) };
         if seq == 1 {
             let (id, entries, bytes) = (id.to_vec(), vec![data.to_vec()], data.len());
-            pipeline.open = Some(OpenBatch { id, entries, since: index, bytes, may_purge });
+            pipeline.open = Some(OpenBatch { id, entries, since: index, bytes, may_purge, growth });
         } else if before == self.store.last_seq() {
             // The batch has a gap. (With a lower `before`, it merely began before the snapshot.)
             pipeline.refused += 1;
@@ -448,10 +445,7 @@ impl Turn<'_> {
             let name = &self.stream.name;
             self.stream.ctx.hub.log.debug(format_args!("Stream {name}: {e}"));
         }
-        let wanted = message.wanted.unwrap_or_else(|| {
-            self.rules.config.retention != RetentionPolicy::Interest
-                || retention::is_wanted_by_follower(self.stream, self.readers, &checked.subject)
-        });
+        let wanted = self.keeps(self.store.last_seq() + 1, message, &checked.subject);
         let seq = self.apply_if(wanted, &checked)?;
         // A fast batch sends its own acks.
         let is_fast = self.note_fast(message.reply, seq, message.time_ns);

@@ -90,7 +90,10 @@ impl Stream {
     }
 
     /// Changes the store of a replica. Returns whether that worked.
-    fn write(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>) -> Result<(), StoreError>) -> bool {
+    pub(super) fn write(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut Turn<'_>) -> Result<(), StoreError>,
+    ) -> bool {
         let mut written = false;
         self.turn_outside_delivery(|turn| {
             // The stream may have left its group meanwhile, and be the only copy.

@@ -12,6 +12,7 @@
 //! | `sourced.rs` | messages of mirrors and sources |
 //! | `pipeline.rs` | the leader's proposals in a replicated stream |
 //! | `committed.rs` | applying committed messages on every replica |
+//! | `undecided.rs` | which messages of an upstream leader a follower of an interest stream keeps |
 //! | `fetched.rs` | snapshot state and catch-up messages from the leader |
 //! | `ids.rs` | duplicate detection |
 //! | `rate.rs` | the rate limit |
@@ -48,6 +49,7 @@ mod staged;
 mod syncing;
 mod timers;
 mod traced;
+mod undecided;
 mod upkeep;
 
 pub use committed::{Applied, Pace};
@@ -55,6 +57,7 @@ pub use inbox::{Inbox, MessageBuffer, QueueLimits, Queued};
 pub use rate::RateInfo;
 pub use sourced::Sourced;
 pub use syncing::{Syncer, delivered};
+pub use undecided::{Comparison, LeaderGaps, Lookup};
 
 use super::readers::Readers;
 use super::removals::Removals;

@@ -63,6 +63,8 @@ pub struct Pipeline {
     pub partial: Option<(u64, usize)>,
     /// The progress of open fast batches.
     pub fast: super::fast::Committed,
+    /// Messages of an interest stream on which no leader has decided.
+    pub undecided: super::undecided::Undecided,
     /// Only on the leader.
     pub leading: Option<Leading>,
     waiting: Waiting,

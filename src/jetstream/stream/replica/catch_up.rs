@@ -47,8 +47,17 @@ pub struct SyncRequest {
     pub source: String,
 }
 
+/// What the parts of a catch-up amount to so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    Partial,
+    Complete,
+    /// One is unreadable, out of order, or cannot be stored.
+    Refused,
+}
+
 /// Why an attempt has failed.
-struct Failure {
+pub(super) struct Failure {
     problem: &'static str,
     /// Time until the same leader is asked again.
     pause: Duration,
@@ -62,7 +71,7 @@ impl From<&'static str> for Failure {
 
 /// The leader and its term. The term counts, too: in a move, a server before 2.15 leads for half a
 /// second at a time.
-fn leadership(group: &Group) -> (Option<PeerId>, u64) {
+pub(super) fn leadership(group: &Group) -> (Option<PeerId>, u64) {
     let status = group.status();
     (status.leader, status.term)
 }
@@ -165,7 +174,8 @@ impl Replica {
             let request =
                 SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied, source };
             let asked = leadership(group);
-            if let Err(Failure { problem, pause }) = self.fetch(stream, group, &request).await {
+            let store = |parts: &[&[u8]]| self.store_parts(stream, group, &request, parts);
+            if let Err(Failure { problem, pause }) = self.fetch(group, &request, store).await {
                 self.warn(&format!("will retry: {problem}"));
                 let until = clock.now().after(pause);
                 clock.sleep(PAUSE).await;
@@ -188,14 +198,36 @@ impl Replica {
         true
     }
 
-    async fn fetch(
+    fn store_parts(
         &self,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
         request: &SyncRequest,
+        parts: &[&[u8]],
+    ) -> Progress {
+        let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
+        if is_served && self.is_damaged() && stream.rewind(0) {
+            stream.clear_damage_mark();
+            self.lifecycle.apply_for(group, Transition::BeginRepair);
+        }
+        if !stream.store_fetched(parts.iter().copied()) {
+            Progress::Refused
+        } else if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
+            Progress::Complete
+        } else {
+            Progress::Partial
+        }
+    }
+
+    /// Sends a request, and passes the parts of its answer to `take`.
+    pub(super) async fn fetch(
+        &self,
+        group: &Arc<Group>,
+        request: &SyncRequest,
+        mut take: impl FnMut(&[&[u8]]) -> Progress,
     ) -> Result<(), Failure> {
         let node = self.node.upgrade().ok_or("JetStream has stopped")?;
-        let (inbox, clock) = (node.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
+        let (inbox, clock) = (node.inbox("R").into_bytes(), node.ctx.hub.env.clock());
         let mut received = node.subscribe_replies(&inbox);
         let asked = leadership(group);
         node.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
@@ -210,15 +242,10 @@ impl Replica {
             let mut parts = vec![first];
             parts.extend(received.arrived().take(BATCH_MAX));
             let has_ended = parts.pop_if(|last| last.payload.is_empty()).is_some();
-            let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
-            if is_served && self.is_damaged() && stream.rewind(0) {
-                stream.clear_damage_mark();
-                self.lifecycle.apply_for(group, Transition::BeginRepair);
-            }
-            let is_stored = stream.store_fetched(parts.iter().map(|part| &part.payload[..]));
+            let progress = take(&Vec::from_iter(parts.iter().map(|part| &part.payload[..])));
             let mut replies =
                 parts.iter().map(|part| &part.reply).filter(|reply| !reply.is_empty());
-            if !is_stored {
+            if progress == Progress::Refused {
                 let problem = "bad catchup msg";
                 // Upstream leaders accept only one error reply.
                 replies.next().inspect(|reply| node.send(reply, b"", problem.as_bytes()));
@@ -232,7 +259,7 @@ impl Replica {
                 group.note_progress(clock.now());
             }
             replies.for_each(|reply| node.send(reply, b"", b""));
-            if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
+            if progress == Progress::Complete {
                 break;
             } else if has_ended {
                 return Err("catchup ended early".into());

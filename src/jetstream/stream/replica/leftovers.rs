@@ -6,7 +6,6 @@
 //! so it asks the leader instead of deciding alone.
 
 use super::Replica;
-use crate::base::json;
 use crate::jetstream::stream::retention;
 use crate::model::RetentionPolicy;
 use std::sync::Arc;
@@ -22,9 +21,8 @@ impl Replica {
 
     /// Blocks.
     fn remove_leftovers(self: &Arc<Self>) {
-        let has_leader = self.group().is_some_and(|group| group.leader().is_some());
-        let stream = self.stream.upgrade().filter(|_| has_leader && !self.leads());
-        let Some(stream) = stream else { return };
+        let group = self.group().filter(|group| group.leader().is_some() && !self.leads());
+        let Some((stream, group)) = self.stream.upgrade().zip(group) else { return };
         let Some(first) = retention::first_if_unneeded(&stream) else { return };
         // The leader's removal is usually on its way.
         if self.unneeded_seq.swap(first, Ordering::Relaxed) != first {
@@ -32,17 +30,10 @@ impl Replica {
         }
         let replica = self.clone();
         stream.ctx.tasks.clone().spawn_blocking_task(async move {
-            match replica.first_seq_of_leader().await {
-                Some(kept) => retention::remove_unneeded_before(&stream, kept),
+            match replica.seqs_of_leader(&group).await {
+                Some(kept) => retention::remove_unneeded_before(&stream, kept.start),
                 None => replica.remove_leftovers_soon(),
             }
         });
-    }
-
-    async fn first_seq_of_leader(&self) -> Option<u64> {
-        let subject = self.info_subject();
-        let info = json::parse(&self.node.upgrade()?.request(subject, b"").await?).ok()?;
-        // Followers answer, too, if they have no leader.
-        info["state"]["first_seq"].as_u64().filter(|_| info["cluster"]["leader"].is_string())
     }
 }

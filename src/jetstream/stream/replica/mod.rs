@@ -11,6 +11,7 @@
 //! | `reopened.rs` | which messages were published since the replica was opened |
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
 //! | `feed.rs` | serving those messages |
+//! | `leader_gaps.rs` | asking which messages the leader does not have |
 //! | `leftovers.rs` | acknowledged messages that only a follower still has |
 //! | `questions.rs` | info and catch-up requests from other servers |
 //!
@@ -24,6 +25,7 @@ mod drain;
 pub mod entries;
 mod feed;
 mod known_consumers;
+mod leader_gaps;
 mod leftovers;
 mod only_copy;
 mod owner;

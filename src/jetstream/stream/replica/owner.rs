@@ -4,7 +4,7 @@ use super::Replica;
 use crate::broker::{Posts, service};
 use crate::jetstream::events;
 use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
-use crate::jetstream::stream::ingest::{Applied, Pace, delivered};
+use crate::jetstream::stream::ingest::{Applied, Lookup, Pace, delivered};
 use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::{AppendEntry, PeerId};
 use crate::store::stream::StoreError;
@@ -117,10 +117,17 @@ impl Replica {
                         return ApplyResult::Stopped;
                     }
                 }
-                if matches!(applied, Applied::Undecided { .. }) {
-                    self.update_table(&stream, &own).await;
+                if let Applied::Undecided { lookup, .. } = applied {
+                    match lookup {
+                        Lookup::Table => self.update_table(&stream, &own).await,
+                        Lookup::Leader(asked) => {
+                            self.compare_with_leader(&stream, &own, asked).await
+                        }
+                    }
                 }
-                if !self.lifecycle.has(&own) {
+                let is_given_up =
+                    matches!(applied, Applied::Undecided { .. }) && stream.ctx.tasks.is_cancelled();
+                if !self.lifecycle.has(&own) || is_given_up {
                     return ApplyResult::Stopped;
                 }
                 if matches!(applied, Applied::Unlogged { .. }) {
@@ -221,7 +228,7 @@ fn conclude(
         Applied::Missing { done, .. }
         | Applied::Slow { done }
         | Applied::Unlogged { done }
-        | Applied::Undecided { done } => {
+        | Applied::Undecided { done, .. } => {
             return ControlFlow::Continue(done);
         }
         Applied::All => ApplyResult::Done,

@@ -179,7 +179,7 @@ impl Replica {
         self.lifecycle.is_damaged()
     }
 
-    fn has_peers(&self) -> bool {
+    pub(super) fn has_peers(&self) -> bool {
         self.assignment.load().group.peers.len() > 1
     }
 

@@ -1,0 +1,200 @@
+//! Messages of an interest stream whose entries do not say whether the leader has kept them, as
+//! those of upstream's leaders.
+//!
+//! A follower goes by its table, which may be older or newer than the message. So it updates the
+//! table before it drops one. It may still keep messages that the leader has dropped, so it compares
+//! its store with the leader's before a size limit evicts any.
+
+use super::Turn;
+use super::committed::shared_rng;
+use crate::jetstream::stream::replica::Message;
+use crate::jetstream::stream::{Stream, retention};
+use crate::model::RetentionPolicy;
+use crate::store::stream::{Filter, NewMessage};
+use crate::store::stream_state::DeleteBlock;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// What a follower has to find out before it applies a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// No known consumer wants the message, but the table may be older than it.
+    Table,
+    /// The message would evict others, which the leader may still have.
+    Leader(Comparison),
+}
+
+/// What to ask of the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// The leader must have applied this sequence.
+    pub seq: u64,
+    /// Its first sequence has not made room, so the stores differ after it.
+    pub needs_all_gaps: bool,
+    /// The stream has been full before, and nothing suggests a difference.
+    pub is_routine: bool,
+}
+
+/// Sequences that a leader does not have.
+#[derive(Debug, Default)]
+pub struct LeaderGaps {
+    /// The leader's term. After a power cut, a later one may use the sequences again.
+    pub term: u64,
+    /// Its last sequence.
+    pub last_seq: u64,
+    /// The gaps, ascending.
+    pub gaps: Vec<Range<u64>>,
+    /// Whether these are all, or only the one before its first message.
+    pub are_all: bool,
+}
+
+impl LeaderGaps {
+    fn contains(&self, seq: u64) -> bool {
+        let at = self.gaps.partition_point(|gap| gap.end <= seq);
+        self.gaps.get(at).is_some_and(|gap| gap.contains(&seq))
+    }
+}
+
+/// What a replica knows about undecided messages.
+#[derive(Debug, Default)]
+pub struct Undecided {
+    /// The last one's sequence, or 0.
+    last_seq: u64,
+    leader: LeaderGaps,
+    has_compared: bool,
+    /// The entries up to this index have waited for a leader in vain.
+    unanswered_index: u64,
+}
+
+impl Undecided {
+    /// Forgets the gaps of a leader before `term`.
+    pub(super) fn enter_term(&mut self, term: u64) {
+        if self.leader.term < term {
+            self.leader = LeaderGaps { term, ..LeaderGaps::default() };
+        }
+    }
+}
+
+/// How much messages add to a store.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Growth {
+    messages: u64,
+    bytes: u64,
+}
+
+impl std::ops::Add for Growth {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
+    }
+}
+
+impl Stream {
+    /// Removes the messages in the leader's gaps, and skips those that are yet to be applied. Without
+    /// an answer, the entries up to `commit` go on as they are.
+    pub(in crate::jetstream::stream) fn follow_gaps(
+        self: &Arc<Self>,
+        leader: Option<LeaderGaps>,
+        commit: u64,
+    ) {
+        self.write(|turn| {
+            let Some(pipeline) = &mut turn.ingest.pipeline else { return Ok(()) };
+            pipeline.undecided.has_compared = true;
+            let Some(leader) = leader else {
+                pipeline.undecided.unanswered_index = commit;
+                return Ok(());
+            };
+            let gaps = leader.gaps.iter().filter(|gap| !gap.is_empty());
+            let runs: Vec<_> = gaps
+                .map(|gap| DeleteBlock::Run { first: gap.start, count: gap.end - gap.start })
+                .collect();
+            pipeline.undecided.leader = leader;
+            turn.store.sync_deleted(&runs)
+        });
+    }
+}
+
+impl Turn<'_> {
+    /// Whether the committed message with this sequence and stored subject is to be kept.
+    pub(super) fn keeps(&self, seq: u64, message: &Message<'_>, subject: &[u8]) -> bool {
+        let pipeline = self.ingest.pipeline.as_ref();
+        !pipeline.is_some_and(|pipeline| pipeline.undecided.leader.contains(seq))
+            && message.wanted.unwrap_or_else(|| {
+                self.rules.config.retention != RetentionPolicy::Interest
+                    || retention::is_wanted_by_follower(self.stream, self.readers, subject)
+            })
+    }
+
+    /// Checks that the table can decide on the message of entry `index`. Returns what the message adds
+    /// to a limited store that has undecided ones.
+    pub(super) fn require_table(
+        &mut self,
+        index: u64,
+        seq: u64,
+        message: &Message<'_>,
+    ) -> Result<Growth, Lookup> {
+        let by_interest = self.rules.config.retention == RetentionPolicy::Interest;
+        let pipeline =
+            self.ingest.pipeline.as_mut().filter(|_| by_interest && !message.is_skipped());
+        let Some(pipeline) = pipeline else { return Ok(Growth::default()) };
+        if message.wanted.is_none() {
+            pipeline.undecided.last_seq = seq;
+        }
+        if pipeline.undecided.last_seq == 0 || seq <= self.store.last_seq() {
+            return Ok(Growth::default());
+        }
+        let subject = self.rules.subject(message.subject, &mut shared_rng(message));
+        if message.wanted.is_none()
+            && !self.readers.has_interest(&subject)
+            && let Some(replica) = self.stream.replica()
+        {
+            if replica.must_update_table(index) {
+                return Err(Lookup::Table);
+            }
+            if replica.may_miss_consumers() {
+                replica.remove_leftovers_soon();
+            }
+        }
+        let grows = retention::has_size_limit(self.stream)
+            && self.keeps(seq, message, &subject)
+            && !self.is_subject_full(&subject);
+        let Message { headers, payload, .. } = *message;
+        let bytes =
+            self.store.size_of(&NewMessage { subject: &subject, headers, payload, ttl_s: 0 });
+        Ok(if grows { Growth { messages: 1, bytes } } else { Growth::default() })
+    }
+
+    /// Whether a new message replaces one of its own subject.
+    fn is_subject_full(&self, subject: &[u8]) -> bool {
+        let (max, mut count) = (self.rules.config.max_msgs_per_subject, 0);
+        if max > 0 {
+            self.store.for_each_subject(Filter::Literal(subject), &mut |_, found| count = found);
+        }
+        exceeds(count + 1, max)
+    }
+
+    /// Checks that the messages up to `seq`, of entry `index`, evict none that the leader may have.
+    pub(super) fn require_room(&self, index: u64, seq: u64, growth: Growth) -> Result<(), Lookup> {
+        let pipeline = self.ingest.pipeline.as_ref().filter(|it| it.leading.is_none());
+        let Some(pipeline) = pipeline.filter(|_| growth.messages > 0) else { return Ok(()) };
+        let (undecided, config) = (&pipeline.undecided, &self.rules.config);
+        let state = self.store.fast_state();
+        let evicts = exceeds(state.messages + growth.messages, config.max_msgs)
+            || exceeds(state.bytes + growth.bytes, config.max_bytes);
+        let is_covered = seq <= undecided.leader.last_seq;
+        if !evicts
+            || undecided.last_seq < state.first_seq
+            || index <= undecided.unanswered_index
+            || is_covered && undecided.leader.are_all
+        {
+            return Ok(());
+        }
+        let is_routine = undecided.has_compared && !is_covered;
+        Err(Lookup::Leader(Comparison { seq, needs_all_gaps: is_covered, is_routine }))
+    }
+}
+
+fn exceeds(amount: u64, limit: i64) -> bool {
+    limit > 0 && amount > limit.unsigned_abs()
+}

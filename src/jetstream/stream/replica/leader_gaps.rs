@@ -1,0 +1,128 @@
+//! Asks the leader which messages it does not have, for `ingest/undecided.rs`.
+//!
+//! A stream's info has its first sequence. Upstream's leaders show the other gaps only in a catch-up,
+//! which also sends all messages.
+
+use super::catch_up::{POLL, Progress, SyncRequest, leadership};
+use super::{AGAIN, Entry, Gap, Replica};
+use crate::base::json;
+use crate::jetstream::group::Group;
+use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::ingest::{Comparison, LeaderGaps};
+use crate::raft::core::LOST_QUORUM;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Replica {
+    /// Makes the store follow the leader's gaps, if a leader answers within an election. Blocks.
+    pub(super) async fn compare_with_leader(
+        &self,
+        stream: &Arc<Stream>,
+        group: &Arc<Group>,
+        comparison: Comparison,
+    ) {
+        let clock = stream.ctx.hub.env.clock();
+        let (began, mut gaps) = (clock.now(), None);
+        while self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
+            let (status, waited) = (group.status(), clock.now().since(began));
+            if waited > LOST_QUORUM {
+                self.warn("no leader to compare with, the oldest messages make room");
+                break;
+            } else if !status.is_leader {
+                gaps = self.ask_for_gaps(stream, group, comparison).await;
+                if gaps.is_some() {
+                    break;
+                }
+            } else if comparison.is_routine || !self.has_peers() {
+                break;
+            } else if status.commit >= status.last.1 {
+                // Only a leader answers, and the others can win now that they have this log.
+                group.step_down(None);
+            }
+            clock.sleep(POLL.min(Duration::from_millis(1) + waited / 8)).await;
+        }
+        if self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
+            stream.follow_gaps(gaps, group.status().commit);
+        }
+    }
+
+    async fn ask_for_gaps(
+        &self,
+        stream: &Stream,
+        group: &Arc<Group>,
+        Comparison { seq, needs_all_gaps, .. }: Comparison,
+    ) -> Option<LeaderGaps> {
+        let asked = leadership(group);
+        let held = self.seqs_of_leader(group).await.filter(|held| held.end > seq)?;
+        let (mut gaps, last_seq) = (Vec::from_iter(Some(1..held.start)), held.end - 1);
+        if needs_all_gaps && !held.is_empty() {
+            let request = SyncRequest {
+                peer: stream.ctx.peer_id().to_string(),
+                first_seq: held.start,
+                last_seq,
+                delete_ranges: true,
+                min_applied: group.status().commit,
+                source: String::new(),
+            };
+            let mut rest = held;
+            let take = |parts: &[&[u8]]| match parts
+                .iter()
+                .try_for_each(|part| note_part(part, &mut rest, &mut gaps))
+            {
+                None => Progress::Refused,
+                Some(()) if rest.is_empty() => Progress::Complete,
+                Some(()) => Progress::Partial,
+            };
+            self.fetch(group, &request, take).await.ok()?;
+        }
+        let gaps = LeaderGaps { term: asked.1, last_seq, gaps, are_all: needs_all_gaps };
+        (leadership(group) == asked).then_some(gaps)
+    }
+
+    /// The sequences from the leader's first message to its last.
+    pub(super) async fn seqs_of_leader(&self, group: &Arc<Group>) -> Option<Range<u64>> {
+        let (node, asked) = (self.node()?, leadership(group));
+        let (leader, clock) = (node.peers().name(asked.0?)?, node.ctx.hub.env.clock());
+        let (inbox, began) = (node.inbox("R"), clock.now());
+        let (mut answers, mut asks_at) = (node.subscribe_replies(inbox.as_bytes()), began);
+        while self.lifecycle.has(group)
+            && leadership(group) == asked
+            && clock.now().since(began) < LOST_QUORUM
+        {
+            // A leader that is not ready ignores requests.
+            if clock.now() >= asks_at {
+                node.send(self.info_subject().as_bytes(), inbox.as_bytes(), b"");
+                asks_at = clock.now().after(AGAIN);
+            }
+            let Some(answer) = answers.next(POLL).await else { continue };
+            let info = json::parse(&answer.payload).ok()?;
+            // Followers without a leader answer, too, and so may a deleted stream of this name.
+            let name = info["cluster"]["raft_group"].as_str();
+            if info["cluster"]["leader"] == leader.as_str()
+                && name.is_none_or(|name| name == self.assignment().group.name)
+            {
+                let end = info["state"]["last_seq"].as_u64()?.checked_add(1)?;
+                return Some(info["state"]["first_seq"].as_u64()?.clamp(1, end)..end);
+            }
+        }
+        None
+    }
+}
+
+/// Takes the sequences of a catch-up's part off `rest`; `None` if it is unreadable or out of order.
+fn note_part(part: &[u8], rest: &mut Range<u64>, gaps: &mut Vec<Range<u64>>) -> Option<()> {
+    let (first, count, is_gap) = match Entry::decode(part)? {
+        Entry::Gap(Gap { first, num }) => (first, num, true),
+        Entry::Message(body) => {
+            body.message(&mut Vec::new()).map(|it| (it.last_seq, 1, it.is_skipped()))?
+        }
+        _ => return None,
+    };
+    if first != rest.start {
+        return None;
+    }
+    rest.start = first.saturating_add(count).min(rest.end);
+    gaps.extend(is_gap.then_some(first..rest.start));
+    Some(())
+}
