@@ -70,7 +70,12 @@ impl Node {
 
     /// Whether this server has carried out the meta log up to `index`.
     pub fn has_applied(&self, index: u64) -> bool {
-        self.meta.lock().applied >= index
+        self.applied_index() >= index
+    }
+
+    /// The index up to which this server has carried out the meta log.
+    pub fn applied_index(&self) -> u64 {
+        self.meta.lock().applied
     }
 
     /// Waits for [`Node::has_applied`], within `timeout` and while that `is_needed`.

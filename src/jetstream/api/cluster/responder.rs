@@ -17,10 +17,12 @@ impl ClusterApi {
     /// # Errors
     /// The request's outcome, if it does not.
     pub(super) fn role(&self, call: &Call<'_>, place: Place) -> Result<Role, Outcome> {
+        let headers = &call.request.headers;
         match place {
             Place::Meta => self.meta_role(),
             Place::MetaOrOrigin => match self.origin(call).map(|name| call.account.stream(&name)) {
                 None => self.meta_role(),
+                Some(Ok(stream)) if stream.is_deleted_for(headers) => Err(Outcome::Silence),
                 Some(Ok(stream)) if stream.leads() => Ok(Role::Origin),
                 // A source waits long for its answer, so it must not get lost in an election.
                 Some(Ok(stream)) if stream.group().is_some_and(|it| it.awaits_leader()) => {
@@ -34,6 +36,9 @@ impl ClusterApi {
                 checked => checked.map(|()| Role::Leader),
             },
             Place::Consumer(at) => {
+                if call.account.stream(&call.name(at)).is_ok_and(|it| it.is_deleted_for(headers)) {
+                    return Err(Outcome::Silence);
+                }
                 self.check_consumer_responder(call, &call.name(at), &call.name(at + 1))?;
                 Ok(Role::Leader)
             }

@@ -16,6 +16,7 @@
 mod info;
 mod link;
 mod origin;
+mod origin_version;
 mod past;
 mod progress;
 mod request;

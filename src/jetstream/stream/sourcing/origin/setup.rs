@@ -6,6 +6,7 @@ use crate::base::{Mono, json};
 use crate::broker::{Arrival, Posts};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::STREAM_IDENTITY;
+use crate::jetstream::stream::sourcing::origin_version;
 use crate::jetstream::stream::sourcing::progress::Progress;
 use crate::jetstream::stream::sourcing::request::{
     Answer, Features, Refusal, Requester, SILENCE, Start,
@@ -50,6 +51,11 @@ impl Origin {
                 headers::append(&mut headers, STREAM_IDENTITY.as_bytes(), b"");
             }
             _ => {}
+        }
+        if let Some(node) =
+            stream.replica().and_then(|it| it.node()).filter(|_| self.is_in_cluster())
+        {
+            origin_version::append(&mut headers, &node, &self.account.name, &self.source.name);
         }
         self.post(posts, ask.subject.as_bytes(), &reply, &headers, &ask.payload);
         (state.is_unasked, state.is_alive) = (false, false);
