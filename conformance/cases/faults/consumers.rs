@@ -222,7 +222,7 @@ async fn unwanted_messages_displace_nothing_on_a_follower(cx: Cx) {
 async fn a_later_consumer_makes_no_follower_evict(cx: Cx) {
     let mut fleet = Fleet::of_processes(&cx, &["", "2.15.1", "2.15.1"]).await;
     let js = fleet.js(1);
-    let limits = [("M", "max_msgs", 5), ("B", "max_bytes", 200)];
+    let limits = [("M", "max_msgs", 5), ("B", "max_bytes", 200), ("ROOMY", "max_msgs", 30)];
     for (name, limit, max) in limits {
         let more = json!({"retention": "interest", "subjects": [format!("{name}.*")], limit: max});
         let (subject, config) = (format!("STREAM.CREATE.{name}"), stream(name, 3, more));

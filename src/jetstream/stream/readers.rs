@@ -24,6 +24,8 @@ const LOOKUPS_PER_TURN: usize = 8;
 #[derive(Debug, Default)]
 pub struct Readers {
     last_id: u64,
+    /// Grows whenever a consumer is added, updated or removed.
+    pub(super) version: u64,
     /// Each consumer with the configuration whose filters are indexed.
     by_id: BTreeMap<u64, (Arc<dyn StreamConsumer>, Arc<ConsumerConfig>)>,
     /// Their ids by filter.
@@ -64,6 +66,7 @@ impl Readers {
         for filter in filters(&config) {
             self.by_filter.insert(filter, consumer.id());
         }
+        self.version += 1;
         self.by_id.insert(consumer.id(), (consumer, config));
     }
 
@@ -82,6 +85,7 @@ impl Readers {
 
     fn unindex(&mut self, id: u64) -> Option<Arc<dyn StreamConsumer>> {
         let (consumer, config) = self.by_id.remove(&id)?;
+        self.version += 1;
         for filter in filters(&config) {
             self.by_filter.remove(filter, id);
         }

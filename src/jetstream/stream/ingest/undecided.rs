@@ -2,8 +2,9 @@
 //! those of upstream's leaders.
 //!
 //! A follower goes by its table, which may be older or newer than the message. So it updates the
-//! table before it drops one. It may still keep messages that the leader has dropped, so it compares
-//! its store with the leader's before a size limit evicts any.
+//! table before it drops one. It may still keep messages that the leader has dropped, and under a size
+//! limit those displace wanted ones. So it then asks for the leader's gaps after its consumers have
+//! changed, and before it evicts.
 
 use super::Turn;
 use super::committed::shared_rng;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 pub enum Lookup {
     /// No known consumer wants the message, but the table may be older than it.
     Table,
-    /// The message would evict others, which the leader may still have.
+    /// The leader may have dropped the message, or still have those that it would evict.
     Leader(Comparison),
 }
 
@@ -29,10 +30,10 @@ pub enum Lookup {
 pub struct Comparison {
     /// The leader must have applied this sequence.
     pub seq: u64,
-    /// Its first sequence has not made room, so the stores differ after it.
-    pub needs_all_gaps: bool,
-    /// The stream has been full before, and nothing suggests a difference.
-    pub is_routine: bool,
+    /// The sequence from which all gaps are needed, besides the one before its first message.
+    pub gaps_from: Option<u64>,
+    /// The version of the consumers, which the leader's answer is no older than.
+    readers_version: u64,
 }
 
 /// Sequences that a leader does not have.
@@ -44,7 +45,7 @@ pub struct LeaderGaps {
     pub last_seq: u64,
     /// The gaps, ascending.
     pub gaps: Vec<Range<u64>>,
-    /// Whether these are all, or only the one before its first message.
+    /// Whether these are all.
     pub are_all: bool,
 }
 
@@ -61,7 +62,8 @@ pub struct Undecided {
     /// The last one's sequence, or 0.
     last_seq: u64,
     leader: LeaderGaps,
-    has_compared: bool,
+    /// The version of the consumers when the leader was last asked.
+    readers_version: u64,
     /// The entries up to this index have waited for a leader in vain.
     unanswered_index: u64,
 }
@@ -95,12 +97,13 @@ impl Stream {
     /// an answer, the entries up to `commit` go on as they are.
     pub(in crate::jetstream::stream) fn follow_gaps(
         self: &Arc<Self>,
+        asked: Comparison,
         leader: Option<LeaderGaps>,
         commit: u64,
     ) {
         self.write(|turn| {
             let Some(pipeline) = &mut turn.ingest.pipeline else { return Ok(()) };
-            pipeline.undecided.has_compared = true;
+            pipeline.undecided.readers_version = asked.readers_version;
             let Some(leader) = leader else {
                 pipeline.undecided.unanswered_index = commit;
                 return Ok(());
@@ -174,7 +177,7 @@ impl Turn<'_> {
         exceeds(count + 1, max)
     }
 
-    /// Checks that the messages up to `seq`, of entry `index`, evict none that the leader may have.
+    /// Checks that the messages up to `seq`, of entry `index`, take no room that they leave on the leader.
     pub(super) fn require_room(&self, index: u64, seq: u64, growth: Growth) -> Result<(), Lookup> {
         let pipeline = self.ingest.pipeline.as_ref().filter(|it| it.leading.is_none());
         let Some(pipeline) = pipeline.filter(|_| growth.messages > 0) else { return Ok(()) };
@@ -183,15 +186,22 @@ impl Turn<'_> {
         let evicts = exceeds(state.messages + growth.messages, config.max_msgs)
             || exceeds(state.bytes + growth.bytes, config.max_bytes);
         let is_covered = seq <= undecided.leader.last_seq;
-        if !evicts
-            || undecided.last_seq < state.first_seq
-            || index <= undecided.unanswered_index
-            || is_covered && undecided.leader.are_all
-        {
-            return Ok(());
-        }
-        let is_routine = undecided.has_compared && !is_covered;
-        Err(Lookup::Leader(Comparison { seq, needs_all_gaps: is_covered, is_routine }))
+        let readers_version = self.readers.version;
+        let gaps_from =
+            if undecided.last_seq < state.first_seq || index <= undecided.unanswered_index {
+                return Ok(());
+            } else if undecided.last_seq == seq && undecided.readers_version != readers_version {
+                // The messages up to the leader's last one may be older than the change.
+                Some(state.last_seq + 1)
+            } else if evicts && !is_covered {
+                None
+            } else if evicts && !undecided.leader.are_all {
+                // The leader's first sequence has not made room, so the stores differ after it.
+                Some(1)
+            } else {
+                return Ok(());
+            };
+        Err(Lookup::Leader(Comparison { seq, gaps_from, readers_version }))
     }
 }
 

@@ -9,13 +9,17 @@ use crate::base::json;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::ingest::{Comparison, LeaderGaps};
-use crate::raft::core::LOST_QUORUM;
+use crate::raft::core::{HEARTBEAT, LOST_QUORUM};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How long a request for the first sequence waits. It ends before an election, for which a replica
+/// with unapplied entries does not stand at first.
+const ANSWER_TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
+
 impl Replica {
-    /// Makes the store follow the leader's gaps, if a leader answers within an election. Blocks.
+    /// Makes the store follow the leader's gaps, if a leader answers in time. Blocks.
     pub(super) async fn compare_with_leader(
         &self,
         stream: &Arc<Stream>,
@@ -24,17 +28,20 @@ impl Replica {
     ) {
         let clock = stream.ctx.hub.env.clock();
         let (began, mut gaps) = (clock.now(), None);
+        // A stream that is merely full is no sign of a difference.
+        let is_routine = comparison.gaps_from.is_none();
+        let timeout = if is_routine { ANSWER_TIMEOUT } else { LOST_QUORUM };
         while self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
             let (status, waited) = (group.status(), clock.now().since(began));
-            if waited > LOST_QUORUM {
-                self.warn("no leader to compare with, the oldest messages make room");
+            if waited >= timeout {
+                self.warn("no leader to compare with, going by this server's consumers");
                 break;
             } else if !status.is_leader {
                 gaps = self.ask_for_gaps(stream, group, comparison).await;
                 if gaps.is_some() {
                     break;
                 }
-            } else if comparison.is_routine || !self.has_peers() {
+            } else if is_routine || !self.has_peers() {
                 break;
             } else if status.commit >= status.last.1 {
                 // Only a leader answers, and the others can win now that they have this log.
@@ -43,7 +50,7 @@ impl Replica {
             clock.sleep(POLL.min(Duration::from_millis(1) + waited / 8)).await;
         }
         if self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
-            stream.follow_gaps(gaps, group.status().commit);
+            stream.follow_gaps(comparison, gaps, group.status().commit);
         }
     }
 
@@ -51,21 +58,22 @@ impl Replica {
         &self,
         stream: &Stream,
         group: &Arc<Group>,
-        Comparison { seq, needs_all_gaps, .. }: Comparison,
+        Comparison { seq, gaps_from, .. }: Comparison,
     ) -> Option<LeaderGaps> {
         let asked = leadership(group);
         let held = self.seqs_of_leader(group).await.filter(|held| held.end > seq)?;
         let (mut gaps, last_seq) = (Vec::from_iter(Some(1..held.start)), held.end - 1);
-        if needs_all_gaps && !held.is_empty() {
+        let mut rest = gaps_from.unwrap_or(held.end).max(held.start)..held.end;
+        let are_all = rest == held;
+        if !rest.is_empty() {
             let request = SyncRequest {
                 peer: stream.ctx.peer_id().to_string(),
-                first_seq: held.start,
+                first_seq: rest.start,
                 last_seq,
                 delete_ranges: true,
                 min_applied: group.status().commit,
                 source: String::new(),
             };
-            let mut rest = held;
             let take = |parts: &[&[u8]]| match parts
                 .iter()
                 .try_for_each(|part| note_part(part, &mut rest, &mut gaps))
@@ -76,7 +84,7 @@ impl Replica {
             };
             self.fetch(group, &request, take).await.ok()?;
         }
-        let gaps = LeaderGaps { term: asked.1, last_seq, gaps, are_all: needs_all_gaps };
+        let gaps = LeaderGaps { term: asked.1, last_seq, gaps, are_all };
         (leadership(group) == asked).then_some(gaps)
     }
 
@@ -88,7 +96,7 @@ impl Replica {
         let (mut answers, mut asks_at) = (node.subscribe_replies(inbox.as_bytes()), began);
         while self.lifecycle.has(group)
             && leadership(group) == asked
-            && clock.now().since(began) < LOST_QUORUM
+            && clock.now().since(began) < ANSWER_TIMEOUT
         {
             // A leader that is not ready ignores requests.
             if clock.now() >= asks_at {
