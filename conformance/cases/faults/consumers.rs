@@ -248,6 +248,9 @@ async fn a_later_consumer_makes_no_follower_evict(cx: Cx) {
             let found = state(0).await;
             assert!(found["first_seq"] == 1 && found["messages"] == 2, "{name}: {found}");
         }
+        // Upstream's leader removes a deleted consumer's messages without an entry in the log.
+        js.poll(&format!("CONSUMER.DELETE.{name}.D"), Value::Null).await.expect("deleted");
+        eventually(ELECTION, async || state(0).await["messages"].as_u64() <= Some(1)).await;
         // Wanted messages still evict what they evict on the leader.
         js.publish_many(&format!("{name}.wanted"), 20).await;
         eventually(ELECTION, async || state(0).await["last_seq"] == 42).await;

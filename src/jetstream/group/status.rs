@@ -41,6 +41,8 @@ pub struct Status {
     pub is_healthy: bool,
     /// Whether its log may lack entries that it once had.
     pub is_doubtful: bool,
+    /// Whether `leader` has handed over to it, and leads no more.
+    pub is_successor: bool,
     /// Whether a quorum has been heard from recently.
     pub has_quorum: bool,
     /// The term.
@@ -142,6 +144,7 @@ impl Group {
             is_current: core.is_current(now),
             is_healthy: core.is_healthy(now),
             is_doubtful: core.is_doubtful(),
+            is_successor: core.is_successor(),
             has_quorum: core.has_quorum(now),
             term: core.term(),
             vote: core.vote(),

@@ -186,6 +186,7 @@ impl Work for Done {
 /// removed or changed its filters, and when a stream is opened, since removals may not have been on
 /// disk. Blocks. Not to be called from within a delivery.
 pub fn enforce(stream: &Arc<Stream>) {
+    stream.replica().inspect(|replica| replica.remove_surplus_soon(stream, 1));
     enforce_within(stream, FOREGROUND_UNITS);
 }
 
@@ -261,6 +262,10 @@ pub fn remove_unneeded_before(stream: &Arc<Stream>, end: u64) {
 /// Removes the messages that only a deleted consumer with this configuration needed. It needed none
 /// before `from`. Blocks.
 pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64) {
+    // A consumer that skips messages has held some below its floor.
+    let skips = config.opt_start_seq > 0 || config.deliver_policy == DeliverPolicy::LastPerSubject;
+    let from = if skips { 1 } else { from };
+    stream.replica().inspect(|replica| replica.remove_surplus_soon(stream, from));
     if !drops_unwanted(stream)
         || !stream.leads()
         || defers_from(stream, 1)
@@ -269,10 +274,7 @@ pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64
         return;
     }
     if stream.num_consumers() > 0 {
-        // A consumer that skips messages has held some below its floor.
-        let skips =
-            config.opt_start_seq > 0 || config.deliver_policy == DeliverPolicy::LastPerSubject;
-        let (from, mut budget) = (if skips { 1 } else { from }, FOREGROUND_UNITS);
+        let mut budget = FOREGROUND_UNITS;
         let mut remove = |filter| remove_unneeded(stream, filter, from, &mut budget);
         match filters(config).count() > SEARCHES_MAX {
             true => remove(b">"),

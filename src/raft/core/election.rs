@@ -43,6 +43,11 @@ impl Core {
         }
     }
 
+    /// Whether the leader has handed over to this member, which has yet to be elected.
+    pub fn is_successor(&self) -> bool {
+        self.chosen
+    }
+
     /// Campaigns as the leader's successor.
     pub(super) fn campaign_as_successor(&mut self, now: Mono) {
         self.chosen = true;

@@ -8,6 +8,7 @@
 
 use super::Turn;
 use super::committed::shared_rng;
+use super::pipeline::Pipeline;
 use crate::jetstream::stream::replica::Message;
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::RetentionPolicy;
@@ -32,6 +33,8 @@ pub struct Comparison {
     pub seq: u64,
     /// The sequence from which all gaps are needed, besides the one before its first message.
     pub gaps_from: Option<u64>,
+    /// Surplus messages are likely, and about to evict others. That is worth the wait for an election.
+    pub prevents_loss: bool,
     /// The version of the consumers, which the leader's answer is no older than.
     readers_version: u64,
 }
@@ -64,6 +67,8 @@ pub struct Undecided {
     leader: LeaderGaps,
     /// The version of the consumers when the leader was last asked.
     readers_version: u64,
+    /// No leader has answered after a change of the consumers.
+    is_unchecked: bool,
     /// The entries up to this index have waited for a leader in vain.
     unanswered_index: u64,
 }
@@ -93,6 +98,24 @@ impl std::ops::Add for Growth {
 }
 
 impl Stream {
+    /// Whether undecided messages may take room under a size limit. Blocks.
+    pub(in crate::jetstream::stream) fn may_have_surplus(&self) -> bool {
+        retention::has_size_limit(self) && {
+            let state = self.lock();
+            let first_seq = state.store.get().fast_state().first_seq.max(1);
+            state.ingest.pipeline.as_ref().is_some_and(|it| it.undecided.last_seq >= first_seq)
+        }
+    }
+
+    /// Removes the messages in the leader's gaps. Blocks.
+    pub(in crate::jetstream::stream) fn remove_gaps(self: &Arc<Self>, leader: &LeaderGaps) {
+        let gaps = leader.gaps.iter().filter(|gap| !gap.is_empty());
+        let runs: Vec<_> = gaps
+            .map(|gap| DeleteBlock::Run { first: gap.start, count: gap.end - gap.start })
+            .collect();
+        self.write(|turn| turn.store.sync_deleted(&runs));
+    }
+
     /// Removes the messages in the leader's gaps, and skips those that are yet to be applied. Without
     /// an answer, the entries up to `commit` go on as they are.
     pub(in crate::jetstream::stream) fn follow_gaps(
@@ -101,20 +124,16 @@ impl Stream {
         leader: Option<LeaderGaps>,
         commit: u64,
     ) {
-        self.write(|turn| {
-            let Some(pipeline) = &mut turn.ingest.pipeline else { return Ok(()) };
-            pipeline.undecided.readers_version = asked.readers_version;
-            let Some(leader) = leader else {
-                pipeline.undecided.unanswered_index = commit;
-                return Ok(());
-            };
-            let gaps = leader.gaps.iter().filter(|gap| !gap.is_empty());
-            let runs: Vec<_> = gaps
-                .map(|gap| DeleteBlock::Run { first: gap.start, count: gap.end - gap.start })
-                .collect();
-            pipeline.undecided.leader = leader;
-            turn.store.sync_deleted(&runs)
-        });
+        leader.as_ref().inspect(|leader| self.remove_gaps(leader));
+        let mut state = self.lock();
+        let Some(Pipeline { undecided, .. }) = state.ingest.pipeline.as_deref_mut() else { return };
+        undecided.readers_version = asked.readers_version;
+        undecided.is_unchecked = !asked.prevents_loss
+            && (undecided.is_unchecked || leader.is_none() && asked.gaps_from.is_some());
+        match leader {
+            Some(leader) => undecided.leader = leader,
+            None => undecided.unanswered_index = commit,
+        }
     }
 }
 
@@ -187,21 +206,26 @@ impl Turn<'_> {
             || exceeds(state.bytes + growth.bytes, config.max_bytes);
         let is_covered = seq <= undecided.leader.last_seq;
         let readers_version = self.readers.version;
-        let gaps_from =
-            if undecided.last_seq < state.first_seq || index <= undecided.unanswered_index {
-                return Ok(());
-            } else if undecided.last_seq == seq && undecided.readers_version != readers_version {
-                // The messages up to the leader's last one may be older than the change.
-                Some(state.last_seq + 1)
-            } else if evicts && !is_covered {
-                None
-            } else if evicts && !undecided.leader.are_all {
-                // The leader's first sequence has not made room, so the stores differ after it.
-                Some(1)
-            } else {
-                return Ok(());
-            };
-        Err(Lookup::Leader(Comparison { seq, gaps_from, readers_version }))
+        let ask = |gaps_from, prevents_loss| {
+            Err(Lookup::Leader(Comparison { seq, gaps_from, prevents_loss, readers_version }))
+        };
+        if undecided.last_seq < state.first_seq {
+            Ok(())
+        } else if evicts && undecided.is_unchecked {
+            ask(Some(1), true)
+        } else if index <= undecided.unanswered_index {
+            Ok(())
+        } else if undecided.last_seq == seq && undecided.readers_version != readers_version {
+            // The messages up to the leader's last one may be older than the change.
+            ask(Some(state.last_seq + 1), false)
+        } else if evicts && !is_covered {
+            ask(None, false)
+        } else if evicts && !undecided.leader.are_all {
+            // The leader's first sequence has not made room, so the stores differ after it.
+            ask(Some(1), true)
+        } else {
+            Ok(())
+        }
     }
 }
 

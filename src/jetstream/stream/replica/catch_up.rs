@@ -73,7 +73,7 @@ impl From<&'static str> for Failure {
 /// second at a time.
 pub(super) fn leadership(group: &Group) -> (Option<PeerId>, u64) {
     let status = group.status();
-    (status.leader, status.term)
+    (status.leader.filter(|_| !status.is_successor), status.term)
 }
 
 /// Whether a part is a gap, a message or the end of a catch-up.

@@ -12,53 +12,94 @@ use crate::jetstream::stream::ingest::{Comparison, LeaderGaps};
 use crate::raft::core::{HEARTBEAT, LOST_QUORUM};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long a request for the first sequence waits. It ends before an election, for which a replica
-/// with unapplied entries does not stand at first.
+/// The usual wait for the leader. It ends before an election, for which a replica with unapplied
+/// entries does not stand at first.
 const ANSWER_TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
+/// A search for surplus messages rests this many times as long as it has read from the leader.
+const REST_FACTOR: u32 = 9;
 
 impl Replica {
     /// Makes the store follow the leader's gaps, if a leader answers in time. Blocks.
     pub(super) async fn compare_with_leader(
-        &self,
+        self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
-        comparison: Comparison,
+        asked: Comparison,
     ) {
         let clock = stream.ctx.hub.env.clock();
         let (began, mut gaps) = (clock.now(), None);
-        // A stream that is merely full is no sign of a difference.
-        let is_routine = comparison.gaps_from.is_none();
-        let timeout = if is_routine { ANSWER_TIMEOUT } else { LOST_QUORUM };
+        let awaits_election = asked.prevents_loss && self.has_peers();
+        let timeout = if awaits_election { LOST_QUORUM } else { ANSWER_TIMEOUT };
         while self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
             let (status, waited) = (group.status(), clock.now().since(began));
             if waited >= timeout {
                 self.warn("no leader to compare with, going by this server's consumers");
                 break;
-            } else if !status.is_leader {
-                gaps = self.ask_for_gaps(stream, group, comparison).await;
+            } else if status.leader.is_some() && !status.is_leader && !status.is_successor {
+                gaps = self.ask_for_gaps(stream, group, asked.seq, asked.gaps_from).await;
                 if gaps.is_some() {
                     break;
                 }
-            } else if is_routine || !self.has_peers() {
+            } else if !awaits_election {
                 break;
-            } else if status.commit >= status.last.1 {
+            } else if status.is_leader && status.commit >= status.last.1 {
                 // Only a leader answers, and the others can win now that they have this log.
                 group.step_down(None);
             }
             clock.sleep(POLL.min(Duration::from_millis(1) + waited / 8)).await;
         }
         if self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
-            stream.follow_gaps(comparison, gaps, group.status().commit);
+            if let Some(from) = asked.gaps_from.filter(|_| gaps.is_none()) {
+                self.remove_surplus_soon(stream, from);
+            }
+            stream.follow_gaps(asked, gaps, group.status().commit);
         }
     }
 
+    /// As a follower, soon removes the messages from `seq` on that the leader does not have. Upstream's
+    /// servers each remove those of a deleted consumer by themselves, without an entry. Blocks.
+    pub fn remove_surplus_soon(self: &Arc<Self>, stream: &Arc<Stream>, seq: u64) {
+        if self.leads()
+            || !stream.may_have_surplus()
+            || self.surplus_from.fetch_min(seq, Ordering::Relaxed) != u64::MAX
+        {
+            return;
+        }
+        let (replica, stream) = (self.clone(), stream.clone());
+        stream.ctx.tasks.clone().spawn_blocking_task(async move {
+            let clock = stream.ctx.hub.env.clock();
+            let mut rests_until = replica.surplus_search.lock().await;
+            let group =
+                || replica.group().filter(|_| !replica.leads() && !stream.ctx.tasks.is_cancelled());
+            // The leader needs a moment for its own removals.
+            let begins = clock.now().after(HEARTBEAT).max(*rests_until);
+            while clock.now() < begins && group().is_some() {
+                clock.sleep(POLL).await;
+            }
+            let from = replica.surplus_from.swap(u64::MAX, Ordering::Relaxed);
+            let Some(group) = group() else { return };
+            let gaps = match replica.is_catching_up() {
+                true => None,
+                false => replica.ask_for_gaps(&stream, &group, 0, Some(from)).await,
+            };
+            match gaps.filter(|_| replica.lifecycle.has(&group)) {
+                Some(gaps) => stream.remove_gaps(&gaps),
+                None => replica.remove_surplus_soon(&stream, from),
+            }
+            *rests_until = clock.now().after(clock.now().since(begins) * REST_FACTOR);
+        });
+    }
+
+    /// The gaps of a leader that has applied `seq`; see [`Comparison`].
     async fn ask_for_gaps(
         &self,
         stream: &Stream,
         group: &Arc<Group>,
-        Comparison { seq, gaps_from, .. }: Comparison,
+        seq: u64,
+        gaps_from: Option<u64>,
     ) -> Option<LeaderGaps> {
         let asked = leadership(group);
         let held = self.seqs_of_leader(group).await.filter(|held| held.end > seq)?;

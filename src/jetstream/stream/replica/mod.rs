@@ -37,6 +37,7 @@ pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, batch_
 pub(super) use repair::mark_holes;
 
 use super::{JsAccount, Stream, retention};
+use crate::base::Mono;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::{Endpoint, Service, Subscription, service};
 use crate::jetstream::events;
@@ -80,6 +81,10 @@ pub struct Replica {
     unneeded_seq: AtomicU64,
     /// The first message that may be kept only because the table was old; `u64::MAX` for none.
     undecided_from: AtomicU64,
+    /// Where the scheduled [`Replica::remove_surplus_soon`] begins; `u64::MAX` for none.
+    surplus_from: AtomicU64,
+    /// When the next one may begin. It is locked while one runs.
+    surplus_search: tokio::sync::Mutex<Mono>,
     /// See [`Replica::await_table_of`].
     awaited_table_time: AtomicU64,
     /// No message is dropped until the table has the meta log up to here.
@@ -175,6 +180,8 @@ impl Stream {
             leftover_scan_scheduled: AtomicBool::new(false),
             unneeded_seq: AtomicU64::new(0),
             undecided_from: AtomicU64::new(u64::MAX),
+            surplus_from: AtomicU64::new(u64::MAX),
+            surplus_search: tokio::sync::Mutex::new(Mono(0)),
             awaited_table_time: AtomicU64::new(0),
             awaited_meta_index: AtomicU64::new(0),
             table_covers: AtomicU64::new(0),

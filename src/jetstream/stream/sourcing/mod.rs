@@ -5,6 +5,7 @@
 //! | `mod.rs` | the origins of a stream |
 //! | `origin/` | follows one origin through a consumer: its state and timers, `setup`, `deliveries`, and the `backlog` of those that wait for a later turn |
 //! | `request.rs` | the request for that consumer |
+//! | `origin_version.rs` | keeps a deleted origin from answering it |
 //! | `link.rs` | shorter timeouts after a connection has returned |
 //! | `progress.rs` | detects duplicates and gaps |
 //! | `past.rs` | recovers the position after a restart |
