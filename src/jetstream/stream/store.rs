@@ -81,11 +81,17 @@ impl Store {
         Ok((Self::opened(ctx, opened), config, created))
     }
 
-    /// Logs the damage that recovery found.
-    fn opened(ctx: &Context, opened: Opened) -> Self {
-        let name = &opened.store.config().name;
+    /// Logs the damage that recovery found, and syncs its messages if acks promise that.
+    fn opened(ctx: &Context, mut opened: Opened) -> Self {
+        let name = opened.store.config().name.clone();
         for fix in &opened.fixes {
             ctx.hub.log.warn(format_args!("Stream '{name}' has damage in {fix}"));
+        }
+        // A publisher's retry is acknowledged as a duplicate, without a write or a sync of its own.
+        if ctx.options.load().sync_always
+            && let Err(e) = opened.store.sync_recovered()
+        {
+            ctx.hub.log.error(format_args!("Stream '{name}' cannot be synced: {e}"));
         }
         Self::file(opened.store)
     }

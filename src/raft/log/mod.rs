@@ -672,6 +672,10 @@ fn open_entries(
             StreamConfig { metadata: found.metadata.clone(), ..config(dir, options.storage) };
         opened.store.update_config(&sound, now_ns)?;
     }
+    // The member counts all entries that it starts with as persisted.
+    if options.always_synced {
+        opened.store.sync_recovered()?;
+    }
     findings.extend(opened.fixes.into_iter().map(Finding::Repaired));
     Ok(Box::new(opened.store))
 }

@@ -268,6 +268,18 @@ impl FileStore {
         self.writing(Self::sync_now)
     }
 
+    /// Makes what a killed process has written durable, in a store that was just opened. After a clean
+    /// stop it does nothing.
+    ///
+    /// # Errors
+    /// As [`FileStore::sync`].
+    pub(crate) fn sync_recovered(&mut self) -> Result<(), StoreError> {
+        if self.blocks.iter().any(|block| block.unsynced) {
+            self.sync()?;
+        }
+        Ok(())
+    }
+
     pub(super) fn sync_now(&mut self) -> Result<u64, StoreError> {
         Ok(self.sync_batch()?.run()?)
     }
