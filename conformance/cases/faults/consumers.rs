@@ -21,6 +21,7 @@ crate::cases! {
     better a_paused_server_takes_over_with_the_new_filters => "old-filters",
     cluster unwanted_messages_displace_nothing_on_a_follower => [],
     better a_later_consumer_makes_no_follower_evict => "old-filters",
+    better a_recreated_consumer_leaves_no_surplus => "old-filters",
     cluster no_consumer_is_placed_on_a_crashed_server => [],
 }
 
@@ -255,5 +256,49 @@ async fn a_later_consumer_makes_no_follower_evict(cx: Cx) {
         js.publish_many(&format!("{name}.wanted"), 20).await;
         eventually(ELECTION, async || state(0).await["last_seq"] == 42).await;
         assert_eq!(state(0).await["first_seq"], state(1).await["first_seq"], "{name}");
+    }
+}
+
+/// The follower is asked to lead right after the change, which it first sees and then misses.
+async fn a_recreated_consumer_leaves_no_surplus(cx: Cx) {
+    let mut fleet = Fleet::of_processes(&cx, &["", "2.15.1", "2.15.1"]).await;
+    let js = fleet.js(1);
+    let config =
+        stream("S", 3, json!({"retention": "interest", "subjects": ["S.*"], "max_msgs": 30}));
+    eventually(ELECTION, async || js.poll("STREAM.CREATE.S", config.clone()).await.is_some()).await;
+    let filter = |subject: &str| json!({"filter_subject": subject});
+    js.consumer("S", "C", filter("S.wanted")).await;
+    js.consumer("S", "D", filter("S.other")).await;
+    js.publish("S.wanted", "").await;
+    for (is_down, last_seq) in [(false, 21), (true, 41)] {
+        hand_lead(&js, "S", 1).await;
+        hand_lead(&js, "S.D", 1).await;
+        js.publish_many("S.other", 20).await;
+        for at in 0..3 {
+            eventually(ELECTION, async || {
+                fleet.replica(at, "S").await["state"]["last_seq"] == last_seq
+            })
+            .await;
+        }
+        if is_down {
+            fleet.stop(0).await;
+            eventually(ELECTION, async || js.poll("STREAM.NAMES", Value::Null).await.is_some())
+                .await;
+        }
+        js.poll("CONSUMER.DELETE.S.D", Value::Null).await.expect("deleted");
+        for at in 1..3 {
+            eventually(ELECTION, async || fleet.replica(at, "S").await["state"]["messages"] == 1)
+                .await;
+        }
+        js.consumer("S", "D", filter("S.other")).await;
+        if is_down {
+            fleet.start(0).await;
+        }
+        hand_lead(&js, "S", 0).await;
+        // On upstream's server, chance decides.
+        if !cx.on_upstream() {
+            eventually(ELECTION, async || fleet.replica(0, "S").await["state"]["messages"] == 1)
+                .await;
+        }
     }
 }

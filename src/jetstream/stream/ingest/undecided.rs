@@ -98,13 +98,11 @@ impl std::ops::Add for Growth {
 }
 
 impl Stream {
-    /// Whether undecided messages may take room under a size limit. Blocks.
-    pub(in crate::jetstream::stream) fn may_have_surplus(&self) -> bool {
-        retention::has_size_limit(self) && {
-            let state = self.lock();
-            let first_seq = state.store.get().fast_state().first_seq.max(1);
-            state.ingest.pipeline.as_ref().is_some_and(|it| it.undecided.last_seq >= first_seq)
-        }
+    /// Whether the store may have undecided messages. Blocks.
+    pub(in crate::jetstream::stream) fn has_undecided(&self) -> bool {
+        let state = self.lock();
+        let first_seq = state.store.get().fast_state().first_seq.max(1);
+        state.ingest.pipeline.as_ref().is_some_and(|it| it.undecided.last_seq >= first_seq)
     }
 
     /// Removes the messages in the leader's gaps. Blocks.

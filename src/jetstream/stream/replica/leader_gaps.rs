@@ -1,4 +1,4 @@
-//! Asks the leader which messages it does not have, for `ingest/undecided.rs`.
+//! Asks the leader which messages it does not have, for `ingest/undecided.rs` and `surplus.rs`.
 //!
 //! A stream's info has its first sequence. Upstream's leaders show the other gaps only in a catch-up,
 //! which also sends all messages.
@@ -12,14 +12,11 @@ use crate::jetstream::stream::ingest::{Comparison, LeaderGaps};
 use crate::raft::core::{HEARTBEAT, LOST_QUORUM};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The usual wait for the leader. It ends before an election, for which a replica with unapplied
 /// entries does not stand at first.
 const ANSWER_TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
-/// A search for surplus messages rests this many times as long as it has read from the leader.
-const REST_FACTOR: u32 = 9;
 
 impl Replica {
     /// Makes the store follow the leader's gaps, if a leader answers in time. Blocks.
@@ -59,42 +56,8 @@ impl Replica {
         }
     }
 
-    /// As a follower, soon removes the messages from `seq` on that the leader does not have. Upstream's
-    /// servers each remove those of a deleted consumer by themselves, without an entry. Blocks.
-    pub fn remove_surplus_soon(self: &Arc<Self>, stream: &Arc<Stream>, seq: u64) {
-        if self.leads()
-            || !stream.may_have_surplus()
-            || self.surplus_from.fetch_min(seq, Ordering::Relaxed) != u64::MAX
-        {
-            return;
-        }
-        let (replica, stream) = (self.clone(), stream.clone());
-        stream.ctx.tasks.clone().spawn_blocking_task(async move {
-            let clock = stream.ctx.hub.env.clock();
-            let mut rests_until = replica.surplus_search.lock().await;
-            let group =
-                || replica.group().filter(|_| !replica.leads() && !stream.ctx.tasks.is_cancelled());
-            // The leader needs a moment for its own removals.
-            let begins = clock.now().after(HEARTBEAT).max(*rests_until);
-            while clock.now() < begins && group().is_some() {
-                clock.sleep(POLL).await;
-            }
-            let from = replica.surplus_from.swap(u64::MAX, Ordering::Relaxed);
-            let Some(group) = group() else { return };
-            let gaps = match replica.is_catching_up() {
-                true => None,
-                false => replica.ask_for_gaps(&stream, &group, 0, Some(from)).await,
-            };
-            match gaps.filter(|_| replica.lifecycle.has(&group)) {
-                Some(gaps) => stream.remove_gaps(&gaps),
-                None => replica.remove_surplus_soon(&stream, from),
-            }
-            *rests_until = clock.now().after(clock.now().since(begins) * REST_FACTOR);
-        });
-    }
-
     /// The gaps of a leader that has applied `seq`; see [`Comparison`].
-    async fn ask_for_gaps(
+    pub(super) async fn ask_for_gaps(
         &self,
         stream: &Stream,
         group: &Arc<Group>,

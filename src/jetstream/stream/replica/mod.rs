@@ -12,6 +12,7 @@
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
 //! | `feed.rs` | serving those messages |
 //! | `leader_gaps.rs` | asking which messages the leader does not have |
+//! | `surplus.rs` | removing those messages before this replica leads |
 //! | `leftovers.rs` | acknowledged messages that only a follower still has |
 //! | `questions.rs` | info and catch-up requests from other servers |
 //!
@@ -32,12 +33,12 @@ mod owner;
 mod questions;
 mod reopened;
 mod repair;
+mod surplus;
 
 pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, batch_head};
 pub(super) use repair::mark_holes;
 
 use super::{JsAccount, Stream, retention};
-use crate::base::Mono;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::{Endpoint, Service, Subscription, service};
 use crate::jetstream::events;
@@ -81,10 +82,7 @@ pub struct Replica {
     unneeded_seq: AtomicU64,
     /// The first message that may be kept only because the table was old; `u64::MAX` for none.
     undecided_from: AtomicU64,
-    /// Where the scheduled [`Replica::remove_surplus_soon`] begins; `u64::MAX` for none.
-    surplus_from: AtomicU64,
-    /// When the next one may begin. It is locked while one runs.
-    surplus_search: tokio::sync::Mutex<Mono>,
+    surplus: surplus::Surplus,
     /// See [`Replica::await_table_of`].
     awaited_table_time: AtomicU64,
     /// No message is dropped until the table has the meta log up to here.
@@ -180,8 +178,7 @@ impl Stream {
             leftover_scan_scheduled: AtomicBool::new(false),
             unneeded_seq: AtomicU64::new(0),
             undecided_from: AtomicU64::new(u64::MAX),
-            surplus_from: AtomicU64::new(u64::MAX),
-            surplus_search: tokio::sync::Mutex::new(Mono(0)),
+            surplus: surplus::Surplus::default(),
             awaited_table_time: AtomicU64::new(0),
             awaited_meta_index: AtomicU64::new(0),
             table_covers: AtomicU64::new(0),
@@ -284,6 +281,7 @@ impl Replica {
         self.check_holes(stream);
         if !is_new {
             stream.scrub();
+            self.remove_surplus_soon(stream, 1);
             if group.status().is_doubtful && stream.state().last_seq > 0 {
                 self.opened.doubt_end();
             }

@@ -42,6 +42,8 @@ impl Replica {
                     return ApplyResult::Unreadable;
                 }
             },
+            Event::Leader { leading: true, term, .. }
+                if self.declines_lead(stream, group, term) => {}
             Event::Leader { leader, leading, term } => {
                 self.on_leader_change(stream, group, leader, leading.then_some(term));
                 is_done = !self.is_damaged() || self.repair(stream, group).await;
@@ -67,6 +69,7 @@ impl Replica {
         }
         let is_elected = leader == Some(stream.ctx.peer_id());
         if leader.is_some() && !is_elected {
+            self.surplus.note_other_leader();
             // The new leader responds to these requests, unless it saw them before a hand-over.
             let deferred = std::mem::take(&mut *self.deferred_responses.lock());
             if group.note_successor()
