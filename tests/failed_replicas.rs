@@ -36,9 +36,14 @@ async fn within<T: 'static>(process: &Process, work: impl Future<Output = T> + '
 }
 
 async fn start(process: Process) -> (Process, Server) {
+    start_syncing(process, "2m").await
+}
+
+async fn start_syncing(process: Process, interval: &str) -> (Process, Server) {
     let (env, name) = (process.env(), process.host().name());
     let config = format!(
-        "server_name: {name}, http_port: 8222, jetstream {{ store_dir: /data }}
+        "server_name: {name}, http_port: 8222
+         jetstream {{ store_dir: /data, sync_interval: '{interval}' }}
          cluster {{ name: C, port: 6222, routes: [nats://n0:6222, nats://n1:6222, nats://n2:6222] }}"
     );
     let server = within(&process, async move {
@@ -739,5 +744,28 @@ fn blocks_that_upstream_has_compacted_are_no_damage() {
         }
         cluster.world.sleep(SETTLE).await;
         assert_eq!(cluster.publish().await, Some(6));
+    });
+}
+
+/// The first process leaves the message unsynced, like one that is killed between write and sync.
+#[test]
+fn a_duplicate_that_is_acknowledged_after_a_kill_survives_a_power_cut() {
+    with_cluster(async |cluster| {
+        cluster.create(1).await;
+        let (headers, payload) = ("NATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n", "x".repeat(100_000));
+        let sizes = format!("{} {}", headers.len(), headers.len() + payload.len());
+        let publish = format!(
+            "CONNECT {{\"headers\":true}}\r\nSUB r 1\r\nHPUB S r {sizes}\r\n{headers}{payload}\r\n"
+        );
+        for (ack, death) in [("\"seq\":1}", Death::Kill), ("duplicate", Death::PowerCut)] {
+            assert!(cluster.exchange(0, 4222, &publish).await.contains(ack));
+            for at in 0..3 {
+                let process = cluster.servers[at].0.clone();
+                process.die(death);
+                cluster.servers[at] = start_syncing(process.host().start(), "always").await;
+            }
+            cluster.world.sleep(SETTLE).await;
+        }
+        assert_eq!(cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await["state"]["messages"], 1);
     });
 }

@@ -180,6 +180,17 @@ fn a_power_loss_casts_doubt_unless_everything_was_synced() {
 }
 
 #[test]
+fn entries_found_after_a_kill_survive_a_power_loss() {
+    let group = Group::new(true);
+    let _log = group.filled(20, 5);
+    let restarted = Group { fs: group.fs.kill(), options: group.options.clone() };
+    let _opened = restarted.open();
+    for seed in 0..20 {
+        assert_eq!(restarted.after_power_loss(seed).open().saved.terms.last().index, 20);
+    }
+}
+
+#[test]
 fn a_stop_in_order_leaves_no_doubt() {
     let group = Group::new(false);
     group.filled(20, 5).stop().unwrap();
