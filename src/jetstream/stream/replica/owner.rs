@@ -43,7 +43,7 @@ impl Replica {
                 }
             },
             Event::Leader { leading: true, term, .. }
-                if self.declines_lead(stream, group, term) => {}
+                if self.declines_lead(stream, group, term).await => {}
             Event::Leader { leader, leading, term } => {
                 self.on_leader_change(stream, group, leader, leading.then_some(term));
                 is_done = !self.is_damaged() || self.repair(stream, group).await;

@@ -15,9 +15,14 @@ use crate::raft::core::HEARTBEAT;
 use crate::raft::wire::PeerId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 /// A search rests this many times as long as it has read from the leader.
 const REST_FACTOR: u32 = 9;
+/// How long a new leader waits for an upstream server that was not among the first to answer it.
+const ANSWER_WAIT: Duration = Duration::from_millis(500);
+/// How long it waits to learn what its peers run, if this server has just started.
+const REPORT_WAIT: Duration = Duration::from_secs(3);
 
 /// A replica's searches for surplus messages.
 #[derive(Debug)]
@@ -71,7 +76,10 @@ impl Replica {
         }
         let from = self.surplus.from.swap(u64::MAX, Ordering::SeqCst);
         let Some(group) = group() else { return };
-        let leader = group.leader().and_then(|leader| self.is_upstream(leader));
+        let leader = group
+            .leader()
+            .filter(|leader| *leader != stream.ctx.peer_id())
+            .and_then(|leader| self.is_upstream(leader));
         if leader == Some(false) && !stream.has_undecided() {
             return;
         }
@@ -89,21 +97,43 @@ impl Replica {
 
     /// Passes the lead of `term` to one of upstream's servers if a search is pending. Returns whether it
     /// did. Blocks.
-    pub(super) fn declines_lead(&self, stream: &Stream, group: &Group, term: u64) -> bool {
-        if !self.surplus.is_pending() || self.leads() || group.led_term() != Some(term) {
+    pub(super) async fn declines_lead(
+        &self,
+        stream: &Stream,
+        group: &Arc<Group>,
+        term: u64,
+    ) -> bool {
+        if !self.surplus.is_pending()
+            || self.leads()
+            || self.surplus.has_declined.load(Ordering::Relaxed)
+        {
             return false;
         }
-        let (status, staying) = (group.status(), self.assignment().group.staying());
-        let others = status.peers.iter().filter(|peer| {
-            peer.id != status.id
-                && staying.contains(&peer.id)
-                && peer.heard.is_some_and(|at| status.now.since(at) < HEARTBEAT)
-                && self.is_upstream(peer.id).unwrap_or_else(|| stream.has_undecided())
-        });
-        others.max_by_key(|peer| peer.index).is_some_and(|successor| {
-            !self.surplus.has_declined.swap(true, Ordering::Relaxed)
-                && group.step_down(Some(successor.id))
-        })
+        let (clock, staying) = (stream.ctx.hub.env.clock(), self.assignment().group.staying());
+        let began = clock.now();
+        while self.lifecycle.has(group) && group.led_term() == Some(term) {
+            let (status, mut wait) = (group.status(), Duration::ZERO);
+            for peer in
+                status.peers.iter().filter(|it| it.id != status.id && staying.contains(&it.id))
+            {
+                let is_heard = peer.heard.is_some_and(|at| status.now.since(at) < HEARTBEAT);
+                match self.is_upstream(peer.id) {
+                    Some(true) if is_heard && peer.index >= status.commit => {
+                        self.surplus.has_declined.store(true, Ordering::Relaxed);
+                        return group.step_down(Some(peer.id));
+                    }
+                    Some(false) => {}
+                    None if is_heard => wait = REPORT_WAIT,
+                    _ => wait = wait.max(ANSWER_WAIT),
+                }
+            }
+            if status.now.since(began) >= wait {
+                return false;
+            }
+            clock.sleep(POLL).await;
+        }
+        // The term is over, and leading now would cancel the search.
+        true
     }
 
     /// Whether a peer is a running server of upstream; `None` until it has reported.
