@@ -76,14 +76,15 @@ impl Replica {
         }
         let from = self.surplus.from.swap(u64::MAX, Ordering::SeqCst);
         let Some(group) = group() else { return };
-        let leader = group
-            .leader()
-            .filter(|leader| *leader != stream.ctx.peer_id())
-            .and_then(|leader| self.is_upstream(leader));
-        if leader == Some(false) && !stream.has_undecided() {
+        let Some(node) = self.node() else { return };
+        // Under one of our leaders, the surplus may still be from the time of one of upstream's.
+        let is_ours = |peer| {
+            peer == node.id || node.peers().get(peer).is_some_and(|it| !it.extensions.is_empty())
+        };
+        if group.peers().into_iter().all(is_ours) && !stream.has_undecided() {
             return;
         }
-        if leader.is_some()
+        if group.leader().is_some_and(|leader| leader != node.id)
             && !self.is_catching_up()
             && let Some(gaps) = self.ask_for_gaps(stream, &group, 0, Some(from)).await
             && self.lifecycle.has(&group)
