@@ -146,6 +146,17 @@ fn published(server: &Server, name: &str) -> u64 {
     })
 }
 
+/// Sends a large message from a new connection, and waits until the route has it or overflows. Threads
+/// that deliver at the same time can each add a message beyond that mark.
+fn publish_large(server: &Server, login: &Value, subject: &str, reply: &str, body: &[u8]) {
+    let before = pending(server);
+    let mut client = Client::connect(server.port, login);
+    client.publish(subject, reply, "", body);
+    published(server, login["name"].as_str().unwrap());
+    let awaited = (before + body.len() as u64 / 2).min(2 * CONGESTED);
+    eventually("the route has the message", || (pending(server) > awaited).then_some(()));
+}
+
 #[test]
 fn no_publisher_skips_the_wait_for_a_congested_route() {
     let servers = cluster(2, "write_deadline: 120s\nmax_pending: 64MB");
@@ -184,9 +195,7 @@ fn publishers_that_come_and_go_do_not_close_a_congested_route() {
     let _clients = congest(&servers, "");
     let body = vec![b'x'; 32 << 20];
     for n in 0..12 {
-        let mut client = Client::connect(servers[0].port, &json!({"name": n.to_string()}));
-        client.publish("a", "", "", &body);
-        published(&servers[0], &n.to_string());
+        publish_large(&servers[0], &json!({"name": n.to_string()}), "a", "", &body);
     }
     eventually("messages are dropped", || {
         servers[0].log().contains("a route or gateway is too far behind").then_some(())
@@ -208,9 +217,7 @@ fn api_requests_are_dropped_before_they_jam_the_system_accounts_route() {
     let body = vec![b'x'; 31 << 20];
     for n in 0..22 {
         let login = json!({"name": n.to_string(), "user": "a", "pass": "a"});
-        let mut client = Client::connect(servers[0].port, &login);
-        client.publish("$JS.API.STREAM.INFO.S", "_INBOX.unheard", "", &body);
-        published(&servers[0], &n.to_string());
+        publish_large(&servers[0], &login, "$JS.API.STREAM.INFO.S", "_INBOX.unheard", &body);
     }
     let pending = pending(&servers[0]);
     assert!((CONGESTED..2 * CONGESTED + (40 << 20)).contains(&pending), "{pending}");
