@@ -385,3 +385,14 @@ fn a_log_in_memory_begins_empty_and_in_doubt() {
     assert_eq!((saved.term, saved.terms.last().index, saved.doubtful), (2, 0, true));
     assert_eq!(group.fs.read_dir(&snapshots).unwrap(), [] as [PathBuf; 0]);
 }
+
+#[test]
+fn a_sync_that_overtakes_another_covers_its_entries() {
+    let group = Group::new(false);
+    let mut log = group.filled(200, 0);
+    let _overtaken = log.begin_sync().unwrap();
+    log.begin_sync().unwrap().unwrap().run().unwrap();
+    for seed in 0..20 {
+        assert_eq!(group.after_power_loss(seed).open().saved.terms.last().index, 200);
+    }
+}

@@ -23,11 +23,17 @@ const PENDING_MAX: u64 = 512 * 1024;
 /// the store.
 #[must_use]
 pub struct SyncBatch {
-    files: Vec<Arc<dyn File>>,
-    dir: Option<(Env, PathBuf)>,
+    unsynced: Arc<Unsynced>,
     folder: Folder,
     last_seq: u64,
     durable: Arc<AtomicU64>,
+}
+
+/// What a [`SyncBatch`] has taken over from its store.
+#[derive(Clone, Default)]
+pub(super) struct Unsynced {
+    files: Vec<Arc<dyn File>>,
+    dir: Option<(Env, PathBuf)>,
 }
 
 impl SyncBatch {
@@ -36,10 +42,10 @@ impl SyncBatch {
     /// # Errors
     /// The underlying I/O error. The caller must then call [`FileStore::fail`].
     pub fn run(self) -> io::Result<u64> {
-        for file in &self.files {
+        for file in &self.unsynced.files {
             file.sync_data()?;
         }
-        if let Some((env, dir)) = &self.dir {
+        if let Some((env, dir)) = &self.unsynced.dir {
             self.folder.run(|| env.fs().sync_dir(dir))?;
         }
         self.durable.fetch_max(self.last_seq, Ordering::Relaxed);
@@ -48,7 +54,7 @@ impl SyncBatch {
 
     /// Whether there is nothing to sync.
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty() && self.dir.is_none()
+        self.unsynced.files.is_empty() && self.unsynced.dir.is_none()
     }
 }
 
@@ -250,14 +256,22 @@ impl FileStore {
 
     pub(super) fn sync_batch(&mut self) -> Result<SyncBatch, StoreError> {
         self.flush_last()?;
-        let mut files = Vec::new();
+        // This batch may end before the last one does, and must not vouch for that one's files unsynced.
+        let mut unsynced = self.syncing.upgrade().map(Arc::unwrap_or_clone).unwrap_or_default();
+        let inherited = unsynced.files.len();
         for block in &mut self.blocks {
-            files.extend(block.take_unsynced(&self.disk)?);
+            let is_new =
+                |file: &_| !unsynced.files[..inherited].iter().any(|it| Arc::ptr_eq(it, file));
+            let file = block.take_unsynced(&self.disk)?.filter(is_new);
+            unsynced.files.extend(file);
         }
-        let unsynced = std::mem::take(&mut self.dir_unsynced);
-        let dir = unsynced.then(|| (self.disk.env.clone(), self.disk.dir.clone()));
+        if std::mem::take(&mut self.dir_unsynced) {
+            unsynced.dir = Some((self.disk.env.clone(), self.disk.dir.clone()));
+        }
+        let unsynced = Arc::new(unsynced);
+        self.syncing = Arc::downgrade(&unsynced);
         let (last_seq, durable) = (self.totals.last_seq, self.durable.clone());
-        Ok(SyncBatch { files, dir, folder: self.folder.clone(), last_seq, durable })
+        Ok(SyncBatch { unsynced, folder: self.folder.clone(), last_seq, durable })
     }
 
     /// Makes all stored messages durable; returns the last sequence.
@@ -286,7 +300,7 @@ impl FileStore {
 
     /// Syncs the folder of blocks if its entries changed.
     pub(super) fn sync_dir(&mut self) -> Result<(), StoreError> {
-        if self.dir_unsynced {
+        if self.dir_unsynced || self.syncing.upgrade().is_some_and(|it| it.dir.is_some()) {
             self.disk.env.fs().sync_dir(&self.disk.dir)?;
             self.dir_unsynced = false;
         }

@@ -92,8 +92,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
 
 /// A stream's messages in files.
 pub struct FileStore {
@@ -143,6 +143,8 @@ pub struct FileStore {
     dirty: bool,
     /// Whether the folder of blocks has entries that are not synced yet.
     dir_unsynced: bool,
+    /// The files of the last [`SyncBatch`], until it has run.
+    syncing: Weak<append::Unsynced>,
     folder: Folder,
     /// A record with this sequence or a later one is durable.
     durable: Arc<AtomicU64>,

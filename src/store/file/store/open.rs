@@ -245,6 +245,7 @@ impl FileStore {
             removed_bytes: 0,
             dirty: true,
             dir_unsynced: true,
+            syncing: std::sync::Weak::new(),
             folder: super::Folder::default(),
             durable: Arc::default(),
             reads: 0,
