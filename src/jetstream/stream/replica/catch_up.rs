@@ -3,6 +3,7 @@
 
 use super::{Entry, Replica};
 use crate::base::json;
+use crate::broker::service;
 use crate::jetstream::group::{Group, Owner, ReplicaState, Transition};
 use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::PeerId;
@@ -45,6 +46,8 @@ pub struct SyncRequest {
     /// The member that is to answer in place of a leader. Upstream's servers ignore this.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub source: String,
+    /// The requester needs a reply subject only now and then. Upstream's servers ignore this.
+    pub batch_acks: bool,
 }
 
 /// What the parts of a catch-up amount to so far.
@@ -171,8 +174,15 @@ impl Replica {
                 false => stream.state().last_seq + 1,
             };
             let peer = stream.ctx.peer_id().to_string();
-            let request =
-                SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied, source };
+            let request = SyncRequest {
+                peer,
+                first_seq,
+                last_seq,
+                delete_ranges: true,
+                min_applied,
+                source,
+                batch_acks: true,
+            };
             let asked = leadership(group);
             let store = |parts: &[&[u8]]| self.store_parts(stream, group, &request, parts);
             if let Err(Failure { problem, pause }) = self.fetch(group, &request, store).await {
@@ -258,7 +268,9 @@ impl Replica {
             if !parts.is_empty() {
                 group.note_progress(clock.now());
             }
-            replies.for_each(|reply| node.send(reply, b"", b""));
+            service::publish(&node.ctx.hub, node.endpoint(), |posts| {
+                replies.for_each(|reply| node.post(posts, reply, b"", b""));
+            });
             if progress == Progress::Complete {
                 break;
             } else if has_ended {

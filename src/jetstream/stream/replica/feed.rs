@@ -4,6 +4,7 @@ use super::catch_up::{POLL, SyncRequest};
 use super::entries::{MESSAGE, Message};
 use super::{Gap, Replica};
 use crate::base::{Mono, json, text};
+use crate::broker::{Posts, service};
 use crate::jetstream::group::{Group, Node};
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::PeerId;
@@ -15,6 +16,8 @@ use std::time::Duration;
 
 /// The maximum unacked bytes of one catch-up.
 const BYTES_MAX: usize = 8 << 20;
+/// Parts leave together until they have this size.
+const BATCH_BYTES: usize = 64 << 10;
 /// The default `max_outstanding_catchup`: the maximum unacked bytes of all catch-ups.
 const TOTAL_BYTES_MAX: usize = 64 << 20;
 /// Without room in that budget, a catch-up sends one part at this interval, or its peer would give up.
@@ -33,12 +36,14 @@ struct Window<'a> {
     /// Those of `bytes` that count against `max_outstanding_catchup`.
     charged: usize,
     sent_at: Option<Mono>,
+    /// Whether all parts have a reply subject, or only the last of each batch.
+    acks_each_part: bool,
 }
 
 impl<'a> Window<'a> {
-    fn new(node: &'a Node) -> Self {
+    fn new(node: &'a Node, acks_each_part: bool) -> Self {
         node.groups.catch_ups.fetch_add(1, Ordering::Relaxed);
-        Self { node, parts: VecDeque::new(), bytes: 0, charged: 0, sent_at: None }
+        Self { node, parts: VecDeque::new(), bytes: 0, charged: 0, sent_at: None, acks_each_part }
     }
 
     fn budget(&self) -> usize {
@@ -159,7 +164,7 @@ impl Replica {
         let Some(node) = self.node.upgrade() else { return Ok(()) };
         let (inbox, clock) = (node.inbox("ACK"), stream.ctx.hub.env.clock());
         let mut acks = node.subscribe_replies(format!("{inbox}.*").as_bytes());
-        let mut window = Window::new(&node);
+        let mut window = Window::new(&node, !request.batch_acks);
         let (mut next, last, mut heard_at) =
             (request.first_seq.max(1), request.last_seq, clock.now());
         while self.serves(stream, request) && !self.is_damaged() {
@@ -169,14 +174,15 @@ impl Replica {
                 window.charge_at_most(0);
             }
             while next <= last && !is_silent && window.has_room(now) {
-                let (seq, part) = stream.part(next, last).map_err(|e| {
+                let mut posted = Ok(next);
+                service::publish(&node.ctx.hub, node.endpoint(), |posts| {
+                    posted =
+                        self.post_batch(stream, &mut window, (next, last), (to, &inbox), posts);
+                });
+                next = posted.map_err(|e| {
                     stream.repair_after(&e);
                     format!("Error loading message for catchup: {e}")
                 })?;
-                self.only_copy.lock().note_sent(seq);
-                window.sent(seq, part.len(), now);
-                node.send(to, format!("{inbox}.{seq}").as_bytes(), &part);
-                next = seq + 1;
             }
             let is_stalled = clock.now().since(heard_at) > TIMEOUT;
             // A stall after the last part counts as done: either only acks were lost, or the peer
@@ -208,13 +214,45 @@ impl Replica {
         node.send(to, b"", b"");
         Ok(())
     }
+
+    /// Posts the parts for one write. Returns the sequence after them.
+    fn post_batch(
+        &self,
+        stream: &Stream,
+        window: &mut Window<'_>,
+        (mut next, last): (u64, u64),
+        (to, inbox): (&[u8], &str),
+        posts: &mut Posts,
+    ) -> Result<u64, StoreError> {
+        let (now, end) = (stream.ctx.hub.env.clock().now(), window.bytes + BATCH_BYTES);
+        let (mut found, mut part, mut reply) =
+            (StoredMessage::default(), Vec::new(), String::new());
+        let mut is_over = false;
+        while !is_over {
+            let seq = stream.part(next, last, &mut found, &mut part)?;
+            self.only_copy.lock().note_sent(seq);
+            window.sent(seq, part.len(), now);
+            next = seq + 1;
+            is_over = next > last || window.bytes >= end || !window.has_room(now);
+            if is_over || window.acks_each_part {
+                reply = format!("{inbox}.{seq}");
+            }
+            window.node.post(posts, to, reply.as_bytes(), &part);
+        }
+        Ok(next)
+    }
 }
 
 impl Stream {
-    /// Encodes message `next`, or the gap that begins there. Also returns the part's last sequence.
-    fn part(&self, next: u64, last: u64) -> Result<(u64, Vec<u8>), StoreError> {
-        let mut found = StoredMessage::default();
-        let loaded = self.lock().store.get_mut().load_next(Filter::All, next, &mut found);
+    /// Replaces `out` with message `next`, or the gap that begins there. Returns the part's last sequence.
+    fn part(
+        &self,
+        next: u64,
+        last: u64,
+        found: &mut StoredMessage,
+        out: &mut Vec<u8>,
+    ) -> Result<u64, StoreError> {
+        let loaded = self.lock().store.get_mut().load_next(Filter::All, next, found);
         let seq = match loaded {
             Ok(()) => found.seq.min(last + 1),
             Err(StoreError::Eof | StoreError::NotFound) => last + 1,
@@ -224,9 +262,11 @@ impl Stream {
             }
         };
         if seq > next {
-            return Ok((seq - 1, Gap { first: next, num: seq - next }.encode()));
+            *out = Gap { first: next, num: seq - next }.encode();
+            return Ok(seq - 1);
         }
-        let mut bytes = vec![MESSAGE];
+        out.clear();
+        out.push(MESSAGE);
         Message {
             last_seq: seq,
             time_ns: found.time_ns,
@@ -235,7 +275,7 @@ impl Stream {
             payload: found.payload(),
             ..Message::default()
         }
-        .encode(&mut bytes);
-        Ok((seq, bytes))
+        .encode(out);
+        Ok(seq)
     }
 }

@@ -77,6 +77,7 @@ impl Replica {
                 delete_ranges: true,
                 min_applied: group.status().commit,
                 source: String::new(),
+                batch_acks: true,
             };
             let take = |parts: &[&[u8]]| match parts
                 .iter()
