@@ -16,8 +16,8 @@ use nats_server::config::load_str;
 use nats_server::ds::seq_set::SeqSet;
 use nats_server::raft::core::{Action, Core, Inbox, Saved, Source, Start};
 use nats_server::raft::wire::{
-    AppendEntry, AppendEntryResponse, Batch, EntryKind, PeerId, PeerState, VoteRequest,
-    VoteResponse,
+    AppendEntry, AppendEntryResponse, Batch, EntryKind, PeerId, PeerState, PreVoteResponse,
+    VoteRequest, VoteResponse,
 };
 use nats_server::store::archive::{Reader, Writer};
 use nats_server::store::consumer::codec;
@@ -548,6 +548,8 @@ pub fn raft(data: &[u8]) {
             3 => {
                 if let Some(vote) = VoteResponse::decode(content) {
                     core.vote_response(now, vote);
+                } else if let Some(response) = PreVoteResponse::decode(content) {
+                    core.pre_vote_response(now, response);
                 }
             }
             4 | 5 => {

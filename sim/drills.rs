@@ -42,7 +42,8 @@ pub async fn at_last(sim: &Rc<Sim>) -> Checked {
     }
 }
 
-/// A server that stops in an orderly way has handed its streams to other leaders.
+/// A server that stops in an orderly way has handed its streams to other leaders. One that is killed
+/// is replaced without an election timeout.
 async fn hand_over(sim: &Rc<Sim>) -> Checked {
     sim.world.count("drill: hand-over");
     let node = some_leader(sim).await.unwrap_or_else(|| sim.pick(&sim.nodes));
@@ -73,8 +74,13 @@ async fn hand_over(sim: &Rc<Sim>) -> Checked {
         });
     }
     sim.sleep(10 * latency).await;
-    node.stop(sim, sim.one_in(4)).await?;
-    sim.all_serve(HAND_OVER_MAX, "slow hand-over").await?;
+    if sim.one_in(3) {
+        node.process().die(Death::Kill);
+        sim.all_serve(HAND_OVER_MAX, "slow failover").await?;
+    } else {
+        node.stop(sim, sim.one_in(4)).await?;
+        sim.all_serve(HAND_OVER_MAX, "slow hand-over").await?;
+    }
     if sim.loses_data(Fault::Stop) {
         sim.lose_data_of(node);
     }

@@ -106,13 +106,16 @@ impl Node {
                     "leafnodes {{ remotes: [{remote}] }}\ndefault_js_domain {{ APP: hub }}\n"
                 );
         }
-        let sync =
-            plan.sync_interval.map_or("always".to_owned(), |it| format!("{}s", it.as_secs()));
+        let sync = match plan.sync_interval.map(|it| it.as_secs()) {
+            None => "sync_interval: always,".to_owned(),
+            // The default, with which a replica's log is synced long before its stream.
+            Some(1) => String::new(),
+            Some(seconds) => format!("sync_interval: \"{seconds}s\","),
+        };
         let (compact, domain) =
             (plan.meta_compact, if plan.has_leaf { ", domain: hub" } else { "" });
-        config += &format!(
-            "jetstream {{ store_dir: /data, sync_interval: \"{sync}\", meta_compact: {compact}{domain} }}\n"
-        );
+        config +=
+            &format!("jetstream {{ store_dir: /data, {sync} meta_compact: {compact}{domain} }}\n");
         if plan.has_leaf {
             config += "leafnodes { port: 7422 }\n";
         }

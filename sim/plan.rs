@@ -167,7 +167,8 @@ impl Plan {
             },
             has_rates: matches!(seed % 12, 3 | 11),
             changes_filters: seed % 12 == 10,
-            sync_interval: pick(rng, &[None, Some(2), Some(120)]).map(Duration::from_secs),
+            sync_interval: pick(rng, &[None, Some(1 + seed / 24 % 2), Some(120)])
+                .map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
             meta_compact: pick(rng, &[2, 8, 1024]),
             drift_ppm: pick(rng, &[0, 100, 30_000]),
@@ -222,7 +223,7 @@ impl Plan {
             // Busy consumers in a power cut on all servers.
             5 => {
                 self.shapes = vec![Shape::Log, Shape::WorkQueue, Shape::Interest];
-                self.sync_interval = Some(Duration::from_secs(2));
+                self.sync_interval = Some(Duration::from_secs(1 + seed / 24 % 2));
                 self.publish_pause = Duration::from_millis(200);
                 (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::Blackout));
             }

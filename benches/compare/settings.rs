@@ -101,7 +101,7 @@ impl Settings {
                 target.login = Some(login(500));
                 users()
             }
-            Settings::JetStream => jetstream(folder, "2m"),
+            Settings::JetStream => jetstream(folder, ""),
             Settings::SyncAlways => jetstream(folder, "always"),
             Settings::Imports => {
                 target.login = Some(login(1));
@@ -116,7 +116,7 @@ impl Settings {
                 (target.address, target.websocket) = (other, true);
                 format!("websocket {{ listen: '{other}', no_tls: true }}\n")
             }
-            Settings::Mqtt => mqtt(other) + &jetstream(folder, "2m"),
+            Settings::Mqtt => mqtt(other) + &jetstream(folder, ""),
             Settings::MqttDefaults => {
                 format!("{}jetstream {{ store_dir: {:?} }}\n", mqtt(other), folder.join("store"))
             }
@@ -192,10 +192,15 @@ fn users() -> String {
     text + "  ]\n}\n"
 }
 
+/// An empty `sync_interval` leaves each server its own default.
 fn jetstream(folder: &Path, sync_interval: &str) -> String {
     let store = folder.join("store");
     let limits = "limits { default_max_consumers: -1 }";
-    format!("jetstream {{ store_dir: {store:?}, sync_interval: {sync_interval}, {limits} }}\n")
+    let sync = match sync_interval {
+        "" => String::new(),
+        interval => format!("sync_interval: {interval},"),
+    };
+    format!("jetstream {{ store_dir: {store:?}, {sync} {limits} }}\n")
 }
 
 /// A certificate of our own for 127.0.0.1, the configuration that serves it and a client that

@@ -16,6 +16,11 @@ impl Mono {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
+    /// The last multiple of `step` up to this point.
+    pub fn floor(self, step: Duration) -> Mono {
+        Mono(self.0 - self.0 % Mono(0).after(step).0.max(1))
+    }
+
     /// This point plus `d`.
     pub fn after(self, d: Duration) -> Mono {
         Mono(self.0.saturating_add(u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)))

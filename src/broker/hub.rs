@@ -193,16 +193,19 @@ impl Hub {
         self.services.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// The streams of all servers, while JetStream runs in a cluster.
+    pub fn clustered(&self) -> Option<Arc<dyn ClusterStreams>> {
+        self.cluster_streams.load().as_deref().and_then(Weak::upgrade)
+    }
+
     /// See [`ClusterStreams::acknowledge`].
     pub fn cluster_acknowledges(&self, account: &str, to: &[u8]) -> bool {
-        let streams = self.cluster_streams.load().as_deref().and_then(Weak::upgrade);
-        streams.is_some_and(|streams| streams.acknowledge(account, to))
+        self.clustered().is_some_and(|streams| streams.acknowledge(account, to))
     }
 
     /// See [`ClusterStreams::hold`].
     pub fn cluster_holds(&self, request: &super::Post<'_>) -> bool {
-        let streams = self.cluster_streams.load().as_deref().and_then(Weak::upgrade);
-        streams.is_some_and(|streams| streams.hold(request))
+        self.clustered().is_some_and(|streams| streams.hold(request))
     }
 
     /// A random generator for one thread.

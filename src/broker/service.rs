@@ -153,6 +153,9 @@ pub trait ClusterStreams: Send + Sync + fmt::Debug {
     /// Takes over a request that has no responders, if one is about to subscribe. Returns whether it
     /// did.
     fn hold(&self, request: &Post<'_>) -> bool;
+
+    /// Notes that a route to this server has closed, and its subscriptions have ended.
+    fn route_closed(&self, server_name: &str);
 }
 
 /// Publishes from a timer, a task or a thread of the server, on behalf of the service of endpoint

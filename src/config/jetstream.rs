@@ -77,6 +77,8 @@ pub struct JetStreamOptions {
     pub stream_max_buffered_size: i64,
     /// Interval between syncs.
     pub sync_interval: Duration,
+    /// Whether the configuration names that time.
+    pub has_sync_interval: bool,
     /// Sync before every acknowledgement (`sync_interval: always`).
     pub sync_always: bool,
     /// Default domain by account (`default_js_domain`).
@@ -130,6 +132,12 @@ impl JetStreamOptions {
     pub fn will_not_extend(&self) -> bool {
         self.ext_hint.eq_ignore_ascii_case("no_extend")
     }
+
+    /// Time from a write to its sync, for files that acknowledgements rest on: Raft logs, and streams
+    /// without one.
+    pub fn ack_sync_delay(&self) -> Duration {
+        if self.has_sync_interval { self.sync_interval } else { Duration::from_secs(1) }
+    }
 }
 
 impl Default for JetStreamOptions {
@@ -157,6 +165,7 @@ impl Default for JetStreamOptions {
             stream_max_buffered_msgs: 0,
             stream_max_buffered_size: 0,
             sync_interval: Duration::from_secs(2 * 60),
+            has_sync_interval: false,
             sync_always: false,
             account_default_domain: BTreeMap::new(),
         }
@@ -243,7 +252,10 @@ fn field<'a>(
             ValueKind::String(text) if text.eq_ignore_ascii_case("always") => {
                 js.sync_always = true;
             }
-            _ => js.sync_interval = cx.duration(entry.name, entry).to_std(),
+            _ => {
+                js.sync_interval = cx.duration(entry.name, entry).to_std();
+                js.has_sync_interval = true;
+            }
         },
         Some(Key::MaxMemoryStore) => {
             js.max_memory = storage_size(entry, "max_mem_store")?;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use nats_server::base::{Mono, Rng};
 use nats_server::raft::core::{Action, Checkpoint, Core, Snapshot, Start};
 use nats_server::raft::wire::{
-    AppendEntry, AppendEntryResponse, Batch, EntryKind, PeerId, PeerState, VoteRequest,
-    VoteResponse,
+    AppendEntry, AppendEntryResponse, Batch, EntryKind, PeerId, PeerState, PreVoteResponse,
+    VoteRequest, VoteResponse,
 };
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -59,6 +59,8 @@ pub struct Cluster {
     pub members: Vec<Member>,
     pub network: Network,
     checks: Checks,
+    /// All members, or none.
+    pre_voters: Vec<PeerId>,
     proposals: u64,
     trace: Option<Vec<String>>,
 }
@@ -102,6 +104,7 @@ impl Cluster {
         Self {
             rng,
             now: Mono::default(),
+            pre_voters: if seed.is_multiple_of(3) { Vec::new() } else { ids.clone() },
             members: ids.into_iter().map(member).collect(),
             network: Network::default(),
             checks: Checks::default(),
@@ -209,6 +212,7 @@ impl Cluster {
                 }
                 let member = &mut self.members[at];
                 let mut core = Core::new(now, start);
+                core.set_pre_voters(self.pre_voters.clone());
                 core.processed(member.applied, member.applied);
                 member.hurt = core.is_doubtful();
                 if core.is_doubtful() {
@@ -251,6 +255,14 @@ impl Cluster {
         member.checkpoint = None;
         member.syncs.clear();
         member.reads.clear();
+    }
+
+    /// Tells the others that their connections to a member have closed.
+    pub fn disconnect(&mut self, at: usize) {
+        let id = Bytes::copy_from_slice(&self.members[at].id.0);
+        for to in (0..self.members.len()).filter(|to| *to != at) {
+            self.send(at, to, Kind::Disconnect, Bytes::new(), id.clone());
+        }
     }
 
     pub fn leader(&self) -> Option<usize> {
@@ -321,6 +333,13 @@ impl Cluster {
             Kind::VoteRequest => {
                 core.vote_request(now, VoteRequest::decode(&body).expect("a sound message"), reply);
             }
+            Kind::PreVote => {
+                core.pre_vote_response(
+                    now,
+                    PreVoteResponse::decode(&body).expect("a sound message"),
+                );
+            }
+            Kind::Disconnect => core.disconnected(now, PeerId::decode(&body).expect("a peer")),
             Kind::Vote => {
                 core.vote_response(now, VoteResponse::decode(&body).expect("a sound message"));
             }
@@ -426,6 +445,15 @@ impl Cluster {
             Action::Vote { to, response } => {
                 self.send(at, addressee(&to).0, Kind::Vote, Bytes::new(), response.encode().into());
             }
+            Action::PreVote { to, response } => {
+                self.send(
+                    at,
+                    addressee(&to).0,
+                    Kind::PreVote,
+                    Bytes::new(),
+                    response.encode().into(),
+                );
+            }
             Action::Answer { to, response, inbox } => {
                 let (to, round) = addressee(&to);
                 let inbox = inbox.map(|inbox| format!("{at} {}", inbox.0).into());
@@ -487,6 +515,8 @@ fn shown(kind: &Kind, body: &Bytes) -> String {
         Kind::Entry(_) => format!("{kind:?} {:?}", AppendEntry::decode(body.clone())),
         Kind::Answer { .. } => format!("{kind:?} {:?}", AppendEntryResponse::decode(body)),
         Kind::VoteRequest => format!("{:?}", VoteRequest::decode(body)),
+        Kind::PreVote => format!("{:?}", PreVoteResponse::decode(body)),
+        Kind::Disconnect => format!("{kind:?}"),
         Kind::Vote => format!("{:?}", VoteResponse::decode(body)),
     }
 }

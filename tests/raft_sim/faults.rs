@@ -15,6 +15,7 @@ impl Cluster {
             2 => {
                 let other = self.rng.below(size as u64) as usize;
                 self.note(|| format!("{member} no longer reaches {other}"));
+                self.disconnect(member);
                 self.network.cut.insert((member, other));
             }
             3 | 4 => {
@@ -57,6 +58,7 @@ impl Cluster {
     fn kill(&mut self, member: usize) {
         self.note(|| format!("{member} is killed"));
         self.stop(member);
+        self.disconnect(member);
     }
 
     /// Whether a group of this size still has a majority of disks that have kept everything, if this

@@ -11,9 +11,14 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Entry(SourceOf),
-    Answer { round: Option<u64> },
+    Answer {
+        round: Option<u64>,
+    },
     VoteRequest,
     Vote,
+    PreVote,
+    /// The sender's connections have closed.
+    Disconnect,
 }
 
 /// [`Source`], ordered.

@@ -37,7 +37,7 @@ pub fn scenarios() -> Vec<Scenario> {
     };
     let spread = |streams| publish(streams, streams, 1000 / streams, 128);
     let (bulk, lone) = (spread(1), publish(1, 1, 1, 128));
-    let mixed = |upstream| Settings::Cluster { sync_interval: "2m", upstream };
+    let mixed = |upstream| Settings::Cluster { sync_interval: "", upstream };
     let (usual, always) =
         (mixed(&[]), Settings::Cluster { sync_interval: "always", upstream: &[] });
     let idle = Load::IdleGroups { rows: ["groups-made", "groups-idle"] };

@@ -16,7 +16,7 @@ keys! {
         MaxFileStore("max_file_store", "max_file"):
             Size, default "3/4 of the free space", reloads Partly;
         /// time between syncs to disk, or `always`; see [durability.md](durability.md)
-        SyncInterval("sync_interval", "sync"): Duration, default "`\"2m\"`", reloads No;
+        SyncInterval("sync_interval", "sync"): Duration, default "a second for messages, otherwise `\"2m\"`", reloads No;
         /// a name that tells this JetStream from others across leaf nodes
         Domain("domain"): String, reloads No;
         /// whether a leaf node joins its hub's JetStream: `will_extend` or `no_extend`

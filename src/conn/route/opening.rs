@@ -110,7 +110,7 @@ impl Route {
     /// Removes the closed connection from all tables, and connects again if that is due.
     fn unregister(self: &Arc<Self>, routes: &Routes, reason: CloseReason) {
         let remote = self.ctl().remote.clone();
-        let name = remote.map(|remote| format!(" - Remote: {}", remote.server_name));
+        let name = remote.as_ref().map(|remote| format!(" - Remote: {}", remote.server_name));
         let name = name.unwrap_or_default();
         self.log_info(&format!("Router connection closed: {}{name}", reason.as_str()));
         routes.audience.remove(&self.endpoint);
@@ -119,6 +119,9 @@ impl Route {
             return;
         }
         self.subs.end();
+        if let Some((streams, remote)) = self.ctx.hub.clustered().zip(remote) {
+            streams.route_closed(&remote.server_name);
+        }
         if let Some(server) = &left {
             self.ctx.forget_client_urls(server);
             self.ctx.announce_hubs();

@@ -23,6 +23,9 @@ use tokio::sync::Notify;
 /// queue until its time, and clients choose these times.
 pub const HORIZON: Duration = Duration::from_secs(600);
 
+/// So many groups that are due share one delivery, and thus one write to each route.
+const GROUPS_TOGETHER: usize = 64;
+
 /// Owners that are called one after the other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
@@ -152,6 +155,11 @@ impl Deadlines {
         next
     }
 
+    /// The next owner of a lane of groups. It does not matter which of them publishes.
+    fn next_group_of(&self, lane: &Lane) -> Option<Weak<dyn Timed>> {
+        self.lanes.lock().get_mut(lane).filter(|_| matches!(lane, Lane::Groups(_)))?.pop_front()
+    }
+
     /// Calls the owners of a lane until none is due.
     async fn serve(self: Arc<Self>, hub: Arc<Hub>, lane: Lane) {
         let clock = hub.env.clock();
@@ -159,7 +167,19 @@ impl Deadlines {
         while let Some(owner) = self.next_of(&lane) {
             let Some(owner) = owner.upgrade() else { continue };
             let (by, now) = (owner.publisher(), clock.now());
-            let call = || service::publish(&hub, &by, |posts| owner.clone().due(now, posts));
+            let call = || {
+                service::publish(&hub, &by, |posts| {
+                    owner.clone().due(now, posts);
+                    let others =
+                        std::iter::from_fn(|| self.next_group_of(&lane)).take(GROUPS_TOGETHER - 1);
+                    for other in others.filter_map(|other| other.upgrade()) {
+                        other.due(clock.now(), posts);
+                        if clock.now().since(now) >= TURN_TIME {
+                            break;
+                        }
+                    }
+                });
+            };
             if catch_unwind(AssertUnwindSafe(call)).is_err() {
                 // The owner's `Debug` output reaches the state of all accounts.
                 hub.log.error(format_args!("A timer of JetStream panicked"));

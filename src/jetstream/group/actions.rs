@@ -110,6 +110,9 @@ impl Group {
             Action::Vote { to, response } => {
                 self.post(&mut state.outbox, &to, b"", &response.encode());
             }
+            Action::PreVote { to, response } => {
+                self.post(&mut state.outbox, &to, b"", &response.encode());
+            }
             Action::Answer { to, response, inbox } => {
                 let inbox = inbox.map(Subjects::inbox).unwrap_or_default();
                 self.post(&mut state.outbox, &to, &inbox, &response.encode());

@@ -70,7 +70,7 @@ impl Group {
         }
         state.core.persisted(now, term, index);
         if state.sync_at.is_none() {
-            state.sync_at = Some(now.after(self.ctx.options.load().sync_interval));
+            state.sync_at = Some(now.after(self.ctx.options.load().ack_sync_delay()));
         }
         Ok(())
     }

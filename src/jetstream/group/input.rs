@@ -5,7 +5,9 @@ use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service, Subscription};
 use crate::raft::core::{Inbox, Source};
-use crate::raft::wire::{AppendEntry, AppendEntryResponse, PeerId, VoteRequest, VoteResponse};
+use crate::raft::wire::{
+    AppendEntry, AppendEntryResponse, PeerId, PreVoteResponse, VoteRequest, VoteResponse,
+};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -30,6 +32,7 @@ pub enum Input {
     CatchUp(AppendEntry, Bytes, Arc<Subscription>),
     VoteRequest(VoteRequest, Bytes),
     Vote(VoteResponse),
+    PreVote(PreVoteResponse),
     Answer {
         answer: AppendEntryResponse,
         inbox: Option<Bytes>,
@@ -38,6 +41,8 @@ pub enum Input {
     },
     Proposal(Bytes, Bytes),
     Removal(PeerId),
+    /// The routes to this peer have closed.
+    Disconnected(PeerId),
     /// The timer fired at this time.
     Due(Mono),
 }
@@ -142,7 +147,10 @@ impl Input {
                 inbox: Some(reply).filter(|inbox| !inbox.is_empty()),
                 round: (sid == ROUNDS).then(|| Bytes::copy_from_slice(arrival.to)),
             },
-            VOTES => Self::Vote(VoteResponse::decode(payload)?),
+            VOTES => match VoteResponse::decode(payload) {
+                Some(vote) => Self::Vote(vote),
+                None => Self::PreVote(PreVoteResponse::decode(payload)?),
+            },
             PROPOSALS => Self::Proposal(Bytes::copy_from_slice(payload), reply),
             REMOVALS => Self::Removal(PeerId::decode(payload)?),
             _ => return None,
@@ -177,12 +185,15 @@ impl State {
             Input::VoteRequest(request, _) => {
                 request.candidate != core.id() && request.term >= core.term()
             }
-            Input::Vote(vote) => {
-                core.is_candidate() || core.is_doubtful() || vote.term > core.term()
+            Input::Vote(vote) | Input::PreVote(PreVoteResponse { vote, .. }) => {
+                core.is_pre_voting()
+                    || core.is_candidate()
+                    || core.is_doubtful()
+                    || vote.term > core.term()
             }
             Input::Answer { answer, .. } => answer.term > core.term(),
             Input::Due(now) => !core.is_leader() && *now >= core.deadline(),
-            Input::Proposal(..) | Input::Removal(_) => false,
+            Input::Proposal(..) | Input::Removal(_) | Input::Disconnected(_) => false,
         }
     }
 }
@@ -230,6 +241,11 @@ impl Group {
                 core.append_response(now, answer, inbox, round);
             }
             Input::Vote(vote) => core.vote_response(now, vote),
+            Input::PreVote(response) => core.pre_vote_response(now, response),
+            Input::Disconnected(peer) => {
+                self.update_pre_voters(core);
+                core.disconnected(now, peer);
+            }
             // Followers receive forwarded proposals too, and ignore them.
             Input::Proposal(data, reply) => {
                 if core.forwarded(now, &data) && !reply.is_empty() {
@@ -242,6 +258,9 @@ impl Group {
                 state.timer.take_if(|at| *at <= due);
                 if state.sync_at.take_if(|at| *at <= due).is_some() {
                     self.request_sync(state);
+                }
+                if !state.core.is_leader() && now >= state.core.deadline() {
+                    self.update_pre_voters(&mut state.core);
                 }
                 state.core.tick(now);
             }

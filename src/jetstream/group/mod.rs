@@ -17,6 +17,7 @@
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
 //! | `hand_over.rs` | a planned change of the leader |
+//! | `failover.rs` | noticing that a leader's server is gone |
 //! | `owner.rs` | delivering events to the owner, in order |
 //! | `lifecycle.rs` | the states of a stream's or consumer's replica |
 //! | `invariants.rs` | stopping the member after a failed assertion |
@@ -37,6 +38,7 @@ mod actions;
 mod control;
 mod durability;
 pub mod extensions;
+mod failover;
 mod hand_over;
 pub mod info;
 mod input;
@@ -77,7 +79,7 @@ use crate::jetstream::common::request::CededTerm;
 use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Lane, Timed};
 use crate::model::StorageType;
-use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start};
+use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start, TIMER_GRID};
 use crate::raft::log::{Log, LogError, Options};
 use crate::raft::wire::{Batch, PeerId};
 use crate::store::commit::CommitHandle;
@@ -318,7 +320,7 @@ impl Group {
         if state.events.begin() {
             posts.later(self.dispatcher.clone());
         }
-        self.arm(&mut state);
+        self.arm(&mut state, now);
         Some(result)
     }
 
@@ -368,9 +370,11 @@ impl Group {
         state.log.take()
     }
 
-    fn arm(&self, state: &mut State) {
+    fn arm(&self, state: &mut State, now: Mono) {
         let next = state.sync_at.map_or(state.core.deadline(), |at| at.min(state.core.deadline()));
         if state.timer.is_none_or(|at| at > next) {
+            // A heartbeat usually moves an election timer on, so groups look at theirs together.
+            let next = Some(next.floor(TIMER_GRID)).filter(|at| *at > now).unwrap_or(next);
             state.timer = Some(next);
             let me: Weak<Self> = self.dispatcher.group();
             self.ctx.deadlines.set(me, next);

@@ -6,7 +6,7 @@ use crate::broker::{Posts, service};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::desired::Report;
 use crate::jetstream::plan::migration::Asset;
-use crate::jetstream::plan::peers::{PeerCapacity, Peers};
+use crate::jetstream::plan::peers::PeerCapacity;
 use crate::jetstream::plan::planner::Planner;
 use crate::jetstream::plan::table::{Change, Table};
 use crate::model::{StorageType, Time};
@@ -179,7 +179,7 @@ impl Cluster {
         known.extend(peers.ids().filter(|id| !members.contains(id)));
         let responsive = group.map(|group| group.responsive_peers(&known)).unwrap_or_default();
         let is_unreachable =
-            |id: &PeerId| !responsive.contains(id) || self.lacks_route(&peers, *id);
+            |id: &PeerId| !responsive.contains(id) || self.node.lacks_route(&peers, *id);
         Planner {
             unreachable: members.iter().copied().filter(is_unreachable).collect(),
             peers,
@@ -206,20 +206,10 @@ impl Cluster {
         let members = self.node.meta_group().map(|group| group.peers()).unwrap_or_default();
         let peers = self.node.peers();
         let is_online = |id: &&PeerId| {
-            peers.get(**id).is_some_and(|peer| !peer.offline) && !self.lacks_route(&peers, **id)
+            peers.get(**id).is_some_and(|peer| !peer.offline)
+                && !self.node.lacks_route(&peers, **id)
         };
         members.iter().filter(is_online).count() > (members.len() / 2).max(1)
-    }
-
-    /// Whether the route to a server of this cluster has closed. A route's subscriptions end with
-    /// it, and every server has one for its statistics.
-    fn lacks_route(&self, peers: &Peers, id: PeerId) -> bool {
-        let own = self.ctx.cluster_name();
-        let peer = peers.get(id).filter(|peer| id != self.node.id && peer.cluster == own);
-        peer.zip(self.ctx.system.as_ref()).is_some_and(|(peer, system)| {
-            let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", peer.id);
-            !system.sublist.has_interest(subject.as_bytes())
-        })
     }
 
     /// This server's storage limits and usage.

@@ -221,6 +221,11 @@ impl Peers {
         self.0.get(&id).cloned()
     }
 
+    /// Whether a server is known to be one of ours: only those list extensions.
+    pub fn is_ours(&self, id: PeerId) -> bool {
+        self.0.get(&id).is_some_and(|peer| !peer.extensions.is_empty())
+    }
+
     /// The name of a server, if it is known.
     pub fn name(&self, id: PeerId) -> Option<String> {
         self.0.get(&id).map(|peer| peer.name.clone())

@@ -1,8 +1,8 @@
 //! The actions that the core asks of its driver.
 
 use crate::raft::wire::{
-    AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, PeerId, PeerState, VoteRequest,
-    VoteResponse,
+    AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, PeerId, PeerState, PreVoteResponse,
+    VoteRequest, VoteResponse,
 };
 use bytes::Bytes;
 
@@ -60,6 +60,13 @@ pub enum Action {
         to: Bytes,
         /// The answer.
         response: VoteResponse,
+    },
+    /// Respond to a request for a pre-vote.
+    PreVote {
+        /// The reply subject of its request.
+        to: Bytes,
+        /// The answer.
+        response: PreVoteResponse,
     },
     /// Respond to an append entry.
     Answer {

@@ -7,7 +7,7 @@ use super::{
     Action, CAMPAIGN_TIMEOUT, Core, ELECTION_TIMEOUT, LOST_QUORUM, Position, Role, SILENCE,
 };
 use crate::base::Mono;
-use crate::raft::wire::{NUMBER_MAX, PeerId, VoteRequest, VoteResponse};
+use crate::raft::wire::{NUMBER_MAX, PeerId, PreVoteResponse, Verdict, VoteRequest, VoteResponse};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,18 +57,22 @@ impl Core {
         }
     }
 
-    /// Asks for votes in a new term, unless this member must not lead now.
-    pub(super) fn campaign(&mut self, now: Mono) {
+    /// Whether this member must not lead for now.
+    pub(super) fn must_wait(&self, now: Mono) -> bool {
         // An owner may wait for data from a leader, while no other member can win against this log.
         // This member then leads until the others have the log; its owner learns of that last.
         let is_busy = self.processed < self.released && self.refusals < REFUSALS_MAX;
-        let waits = self.observer || self.paused || is_busy;
-        if waits || self.is_silent(now) {
+        self.observer || self.paused || is_busy || self.is_silent(now)
+    }
+
+    /// Whether this member may campaign. If not, it tries again later.
+    pub(super) fn may_campaign(&mut self, now: Mono) -> bool {
+        if self.must_wait(now) {
             // A chosen successor retries quickly: the group is leaderless while it applies its last
             // entries.
             let hurries = self.chosen && !self.paused && self.processed < self.released;
             self.election = now.after(if hurries { TRANSFER_DELAY } else { RETRY });
-            return;
+            return false;
         }
         // A non-member must not lead. A member being removed may campaign if its log is ahead: the
         // others may be unable to win without its entries, which may include that removal.
@@ -81,7 +85,15 @@ impl Core {
         };
         if outside || (leaves && !self.ahead) {
             self.set_leader(None);
-            self.election = now.after(RETRY_OUTSIDE);
+            (self.election, self.pre_vote) = (now.after(RETRY_OUTSIDE), None);
+            return false;
+        }
+        true
+    }
+
+    /// Asks for pre-votes or votes, unless this member must not lead now.
+    pub(super) fn campaign(&mut self, now: Mono) {
+        if !self.may_campaign(now) {
             return;
         }
         if self.is_candidate()
@@ -91,6 +103,16 @@ impl Core {
             self.quorum_lost = now;
             self.actions.push(Action::QuorumLost);
         }
+        if !self.needs_pre_votes() {
+            return self.become_candidate(now);
+        }
+        self.set_leader(None);
+        self.reset_election(now, ELECTION_TIMEOUT);
+        self.pre_campaign(now);
+    }
+
+    /// Asks for votes in a new term.
+    pub(super) fn become_candidate(&mut self, now: Mono) {
         self.enter_term(self.term + 1);
         (self.vote, self.is_vote_cast) = (Some(self.id), true);
         (self.overrun, self.ahead) = (false, false);
@@ -100,14 +122,14 @@ impl Core {
         self.role = Role::Candidate { votes, doubtful, awaited, again };
         self.reset_election(now, ELECTION_TIMEOUT);
         self.save_vote();
-        self.request_votes();
+        self.request_votes(self.term);
         let in_doubt = self.doubtful || (self.votes_in_doubt() && !self.preferred);
         self.count_vote(now, self.id, in_doubt);
     }
 
-    fn request_votes(&mut self) {
+    pub(super) fn request_votes(&mut self, term: u64) {
         let Position { term: last_term, index: last_index } = self.last();
-        let request = VoteRequest { term: self.term, last_term, last_index, candidate: self.id };
+        let request = VoteRequest { term, last_term, last_index, candidate: self.id };
         self.actions.push(Action::RequestVotes(request));
     }
 
@@ -115,7 +137,7 @@ impl Core {
     pub(super) fn ask_again(&mut self, now: Mono) {
         if let Role::Candidate { again, .. } = &mut self.role {
             *again = now.after(ASK_AGAIN);
-            self.request_votes();
+            self.request_votes(self.term);
         }
     }
 
@@ -124,6 +146,9 @@ impl Core {
         // A candidate receives its own request, which must not reset its election timer.
         if request.term > NUMBER_MAX || request.candidate == self.id {
             return;
+        }
+        if request.is_pre_vote() {
+            return self.pre_vote_request(now, request, reply);
         }
         let is_new_term = request.term > self.term;
         if is_new_term {
@@ -137,9 +162,9 @@ impl Core {
         let is_current = request.term == self.term && request.term > 0;
         let granted = is_current && free && theirs >= self.last();
         if granted {
-            (self.vote, self.is_vote_cast) = (Some(request.candidate), true);
+            (self.vote, self.is_vote_cast, self.pre_vote) = (Some(request.candidate), true, None);
             self.reset_election(now, ELECTION_TIMEOUT);
-        } else if is_current && self.vote.is_none() && !self.is_candidate() {
+        } else if is_current && self.vote.is_none() {
             // The candidate cannot win against this log, so this member should try.
             self.ahead = true;
             self.refusals = self.refusals.saturating_add(is_new_term.into());
@@ -156,7 +181,19 @@ impl Core {
 
     /// Counts a vote, or learns that there is a later term.
     pub fn vote_response(&mut self, now: Mono, response: VoteResponse) {
-        let is_asking = !matches!(self.role, Role::Follower(_)) || self.forgot_term();
+        self.note_vote(now, response);
+        // This is also how a server without pre-votes answers a request for one.
+        if !response.granted {
+            self.count_pre_vote(
+                now,
+                PreVoteResponse { vote: response, verdict: Verdict::Declines },
+            );
+        }
+    }
+
+    pub(super) fn note_vote(&mut self, now: Mono, response: VoteResponse) {
+        let is_asking =
+            !matches!(self.role, Role::Follower(_)) || self.forgot_term() || self.is_pre_voting();
         if !is_asking || response.term > NUMBER_MAX {
             return;
         }
@@ -177,7 +214,7 @@ impl Core {
         self.silent_until = self.silent_until.map(|until| until.min(at.after(SILENCE)));
     }
 
-    fn is_silent(&self, now: Mono) -> bool {
+    pub(super) fn is_silent(&self, now: Mono) -> bool {
         // Of two members, neither wins a term without the other, whatever this one has forgotten.
         let is_pair = self.managed && self.members.size() == 2;
         !is_pair && self.silent_until.is_some_and(|until| now < until)

@@ -88,6 +88,7 @@ impl Core {
             self.follow(now, header.leader);
         }
         self.save_vote();
+        self.pre_vote = None;
         if !self.chosen {
             self.reset_election(now, ELECTION_TIMEOUT);
         }

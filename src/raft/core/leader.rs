@@ -3,7 +3,7 @@
 //! An entry is committed once a majority has stored it, and only if it is of the leader's own term;
 //! it then commits all before it. Followers learn the commit index from the next message.
 
-use super::{Action, BACKLOG_MAX, Core, HEARTBEAT, LOST_QUORUM, Position, Role};
+use super::{Action, BACKLOG_MAX, Core, HEARTBEAT, LOST_QUORUM, Position, Role, TIMER_GRID};
 use crate::base::Mono;
 use crate::base::limits::MAX_REPLICATED_BYTES;
 use crate::raft::wire::{
@@ -265,7 +265,7 @@ impl Core {
 
     fn publish(&mut self, now: Mono, entry: AppendEntry, round: Option<u64>) {
         if let Role::Leader(leading) = &mut self.role {
-            leading.heartbeat = now.after(HEARTBEAT);
+            leading.heartbeat = now.after(HEARTBEAT).floor(TIMER_GRID);
         }
         self.actions.push(Action::Publish { entry, round });
     }
@@ -279,7 +279,7 @@ impl Core {
             if lost {
                 return self.follow(now, None);
             }
-            leading.quorum_check = now.after(LOST_QUORUM);
+            leading.quorum_check = now.after(LOST_QUORUM).floor(TIMER_GRID);
         }
         // Drop catch-ups whose entries were compacted; those followers ask again.
         leading.catch_ups.retain(|_, sending| sending.next > base);

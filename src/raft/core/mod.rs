@@ -8,6 +8,7 @@
 //! | file | what it decides |
 //! | --- | --- |
 //! | `election` | campaigns and votes |
+//! | `pre_vote` | whether a campaign is needed, and when a crashed leader is replaced |
 //! | `follower` | which entries of a leader to store, when to catch up |
 //! | `leader` | appending, committing, catching followers up |
 //! | `membership` | changes of the members, eviction, rescue of the quorum |
@@ -34,6 +35,7 @@ mod leader;
 mod members;
 mod membership;
 mod owner;
+mod pre_vote;
 mod snapshots;
 mod term_query;
 mod terms;
@@ -51,6 +53,7 @@ use crate::raft::wire::{AppendEntry, PeerId, PeerState};
 use follower::Following;
 use leader::Leading;
 use members::{Change, Members};
+use pre_vote::PreVote;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
@@ -58,6 +61,8 @@ use term_query::TermQuery;
 
 /// A leader without other messages sends a heartbeat this often.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
+/// Heartbeats are due at multiples of this, so that those of many groups leave in one write.
+pub const TIMER_GRID: Duration = Duration::from_millis(250);
 /// The range of the randomized election timeout.
 pub const ELECTION_TIMEOUT: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(9));
 /// The shorter range used when a member knows that there is no leader.
@@ -164,6 +169,10 @@ pub struct Core {
     had_leader: bool,
     /// When to campaign.
     election: Mono,
+    /// Set until it hears a leader or an election begins.
+    pre_vote: Option<PreVote>,
+    /// See [`Core::set_pre_voters`].
+    pre_voters: Vec<PeerId>,
     /// This member abstains until then, because it lost its vote record.
     silent_until: Option<Mono>,
     /// Whether the previous leader transferred leadership to this member.
@@ -259,6 +268,8 @@ impl Core {
             leader: None,
             had_leader: false,
             election: now,
+            pre_vote: None,
+            pre_voters: Vec::new(),
             silent_until: forgot_vote.then(|| now.after(SILENCE)),
             chosen: false,
             hand_over: None,
@@ -315,7 +326,8 @@ impl Core {
             Role::Candidate { again, .. } => self.election.min(*again),
             Role::Follower(_) => self.election,
         };
-        self.members.rescued_until().map_or(next, |until| until.min(next))
+        let others = [self.members.rescued_until(), self.pre_vote.as_ref().map(|it| it.next)];
+        others.into_iter().flatten().fold(next, Mono::min)
     }
 
     /// Handles expired timers.
@@ -329,6 +341,9 @@ impl Core {
             Role::Candidate { again, .. } if now >= again => self.ask_again(now),
             Role::Follower(_) if now >= self.election => self.on_election_timeout(now),
             _ => {}
+        }
+        if self.pre_vote.as_ref().is_some_and(|it| now >= it.next) {
+            self.request_pre_votes(now);
         }
     }
 
@@ -402,15 +417,15 @@ impl Core {
         self.had_leader
     }
 
-    /// Whether this member is a candidate.
+    /// Whether this member is a candidate, or only lacks the pre-votes for that.
     pub fn is_candidate(&self) -> bool {
-        matches!(self.role, Role::Candidate { .. })
+        matches!(self.role, Role::Candidate { .. }) || self.is_pre_candidate()
     }
 
     /// Moves to a later term, without a vote. The caller saves the term.
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.term, "terms only grow");
-        (self.term, self.vote, self.leader_at) = (term, None, None);
+        (self.term, self.vote, self.leader_at, self.pre_vote) = (term, None, None, None);
         (self.is_vote_cast, self.diverged, self.hand_over) = (false, false, None);
         self.drop_withheld_answers();
     }
@@ -435,7 +450,7 @@ impl Core {
 
     fn set_leader(&mut self, leader: Option<PeerId>) {
         if leader.is_some() {
-            self.refusals = 0;
+            (self.refusals, self.pre_vote) = (0, None);
         }
         let knew_everyone = self.leader == Some(self.id) || leader == Some(self.id);
         self.ahead &= leader.is_none();
@@ -454,9 +469,13 @@ impl Core {
         }
     }
 
-    fn reset_election(&mut self, now: Mono, (min, max): (Duration, Duration)) {
+    fn reset_election(&mut self, now: Mono, range: (Duration, Duration)) {
+        self.election = self.random_time(now, range);
+    }
+
+    fn random_time(&mut self, now: Mono, (min, max): (Duration, Duration)) -> Mono {
         let spread = u64::try_from((max - min).as_nanos()).expect("timeouts are short");
-        self.election = now.after(min + Duration::from_nanos(self.rng.below(spread)));
+        now.after(min + Duration::from_nanos(self.rng.below(spread)))
     }
 
     /// Whether this member's votes must be flagged, because its log may lack acked entries.

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | [`AppendEntry`] | `$NRG.AE.<group>`, or the inbox of a catch-up | [`AppendEntryResponse`] |
 //! | [`VoteRequest`] | `$NRG.V.<group>` | [`VoteResponse`] |
+//! | the same [for a pre-vote](VoteRequest::is_pre_vote) | `$NRG.V.<group>` | [`PreVoteResponse`], which upstream never gets |
 //! | a forwarded proposal: its data alone | `$NRG.P.<group>` | an empty message, if asked for |
 //! | a forwarded removal: a [`PeerId`] alone | `$NRG.RP.<group>` | none |
 //!
@@ -69,6 +70,11 @@ pub struct VoteRequest {
 }
 
 impl VoteRequest {
+    /// Whether it asks for a pre-vote. With term 0 and an empty log it only asks for the term.
+    pub fn is_pre_vote(&self) -> bool {
+        self.term == 0 && self.last_index > 0
+    }
+
     /// Encodes the request.
     pub fn encode(&self) -> Vec<u8> {
         let numbers = [self.term, self.last_term, self.last_index];
@@ -119,6 +125,41 @@ impl VoteResponse {
         let (term, peer, flags) = (cursor.u64()?, PeerId(cursor.array()?), cursor.u8()?);
         let read = Self { term, peer, granted: flags & 1 != 0, empty: flags & 2 != 0 };
         cursor.is_empty().then_some(read)
+    }
+}
+
+/// What a member says to a campaign that has yet to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It leads, or hears a leader.
+    HasLeader = 0,
+    /// It has no leader, but might not vote for this candidate.
+    Declines = 1,
+    /// It would vote for it.
+    Agrees = 2,
+}
+
+/// The answer to a request for a pre-vote: 18 bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PreVoteResponse {
+    /// The member and its term. It grants nothing.
+    pub vote: VoteResponse,
+    /// Its answer.
+    pub verdict: Verdict,
+}
+
+impl PreVoteResponse {
+    /// Encodes the response.
+    pub fn encode(&self) -> Vec<u8> {
+        [self.vote.encode(), vec![self.verdict as u8]].concat()
+    }
+
+    /// Decodes the response; `None` if its length or verdict is wrong.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (code, vote) = bytes.split_last()?;
+        let verdicts = [Verdict::HasLeader, Verdict::Declines, Verdict::Agrees];
+        let vote = VoteResponse::decode(vote).filter(|vote| !vote.granted)?;
+        Some(Self { vote, verdict: *verdicts.get(usize::from(*code))? })
     }
 }
 

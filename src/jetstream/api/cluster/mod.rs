@@ -97,6 +97,10 @@ impl Service for ClusterApi {
 }
 
 impl service::ClusterStreams for ClusterApi {
+    fn route_closed(&self, server_name: &str) {
+        self.node.route_closed(server_name);
+    }
+
     fn acknowledge(&self, account: &str, to: &[u8]) -> bool {
         let table = self.node.table();
         let mut configs = table.of_account(account).map(|one| &one.stream.config);

@@ -184,7 +184,7 @@ impl ClusterApi {
 
     /// Whether no member is one of upstream's servers, which list no extensions.
     fn all_take_reminders(&self, group: &Group) -> bool {
-        let is_ours = |id| self.node.peers().get(id).is_some_and(|it| !it.extensions.is_empty());
+        let is_ours = |id| self.node.peers().is_ours(id);
         group.peers().into_iter().filter(|id| *id != self.node.id).all(is_ours)
     }
 

@@ -416,7 +416,10 @@ impl Stream {
                 sync = Some(written.count);
             }
             if is_file && is_changed && !always {
-                let interval = i64::try_from(options.sync_interval.as_nanos()).unwrap_or(i64::MAX);
+                let has_log = ingest.pipeline.is_some();
+                let interval =
+                    if has_log { options.sync_interval } else { options.ack_sync_delay() };
+                let interval = i64::try_from(interval.as_nanos()).unwrap_or(i64::MAX);
                 ingest.task_deadlines.plan(Task::Sync, now_ns.saturating_add(interval));
             }
             if is_file && is_changed {

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod failover;
+
 use nats_server::Server;
 use nats_server::base::sim::{Death, Delay, Process, Settings, World};
 use nats_server::broker::{Posts, service};
@@ -36,14 +38,14 @@ async fn within<T: 'static>(process: &Process, work: impl Future<Output = T> + '
 }
 
 async fn start(process: Process) -> (Process, Server) {
-    start_syncing(process, "2m").await
+    start_syncing(process, "sync_interval: 2m").await
 }
 
-async fn start_syncing(process: Process, interval: &str) -> (Process, Server) {
+async fn start_syncing(process: Process, setting: &str) -> (Process, Server) {
     let (env, name) = (process.env(), process.host().name());
     let config = format!(
         "server_name: {name}, http_port: 8222
-         jetstream {{ store_dir: /data, sync_interval: '{interval}' }}
+         jetstream {{ store_dir: /data, {setting} }}
          cluster {{ name: C, port: 6222, routes: [nats://n0:6222, nats://n1:6222, nats://n2:6222] }}"
     );
     let server = within(&process, async move {
@@ -762,10 +764,34 @@ fn a_duplicate_that_is_acknowledged_after_a_kill_survives_a_power_cut() {
             for at in 0..3 {
                 let process = cluster.servers[at].0.clone();
                 process.die(death);
-                cluster.servers[at] = start_syncing(process.host().start(), "always").await;
+                cluster.servers[at] =
+                    start_syncing(process.host().start(), "sync_interval: always").await;
             }
             cluster.world.sleep(SETTLE).await;
         }
         assert_eq!(cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await["state"]["messages"], 1);
     });
+}
+
+#[test]
+fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
+    let restart = async |cluster: &mut Cluster, death| {
+        cluster.servers.iter().for_each(|(process, _)| process.die(death));
+        for at in 0..3 {
+            cluster.servers[at] = start_syncing(cluster.servers[at].0.host().start(), "").await;
+        }
+        cluster.world.sleep(SETTLE).await;
+    };
+    for replicas in [1, 3] {
+        with_cluster(async move |cluster| {
+            restart(cluster, Death::Kill).await;
+            let config = json!({"name": "S", "num_replicas": replicas}).to_string();
+            let create = format!("PUB $JS.API.STREAM.CREATE.S r {}\r\n{config}\r\n", config.len());
+            cluster.send(&create).await;
+            cluster.send(&format!("PUB S 9000\r\n{}\r\n", "x".repeat(9000)).repeat(20)).await;
+            restart(cluster, Death::PowerCut).await;
+            let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+            assert_eq!(info["state"]["messages"], 20, "{info}");
+        });
+    }
 }

@@ -1,0 +1,83 @@
+//! A crashed leader is replaced at once, and a working one stays.
+
+use super::{Cluster, MILLI, SETTLE, leader, with_cluster, with_cluster_in, with_uneven_cluster};
+use nats_server::base::sim::{Death, Delay, Settings};
+use serde_json::json;
+
+impl Cluster {
+    /// The stream's term on each server.
+    fn terms(&self) -> [u64; 3] {
+        [0, 1, 2].map(|at| self.stream(at).replica().unwrap().group().unwrap().term())
+    }
+
+    fn cut(&self, one: usize, other: usize) {
+        let (one, other) = (self.servers[one].0.host(), self.servers[other].0.host());
+        self.world.cut(one, other);
+        self.world.cut(other, one);
+    }
+
+    async fn acknowledges(&self, at: usize) -> bool {
+        let seen = self.exchange(at, 4222, "CONNECT {}\r\nSUB r 1\r\nPUB S r 0\r\n\r\n").await;
+        seen.contains("\"seq\"")
+    }
+
+    /// Kills one leader after the other. Each time, one election within `millis` replaces it.
+    async fn fails_over_within(&mut self, millis: u32) {
+        self.create(3).await;
+        for _ in 0..6 {
+            let at = leader(&self.ask("$JS.API.STREAM.INFO.S", json!({})).await);
+            let terms = self.terms();
+            self.servers[at].0.die(Death::Kill);
+            self.world.sleep(millis * MILLI).await;
+            assert!(self.acknowledges((at + 1) % 3).await);
+            self.restart(at).await;
+            assert_eq!(self.terms(), terms.map(|term| term + 1));
+        }
+    }
+}
+
+#[test]
+fn a_killed_leader_is_replaced_without_a_timeout() {
+    with_uneven_cluster(async |cluster| cluster.fails_over_within(300).await);
+}
+
+#[test]
+fn distant_followers_do_not_split_the_vote() {
+    let network = Delay { usual: 100 * MILLI, rare: 100 * MILLI, rare_one_in: 2 };
+    let settings = Settings { network, ..Settings::default() };
+    with_cluster_in(settings, async |cluster| cluster.fails_over_within(2000).await);
+}
+
+#[test]
+fn a_follower_that_returns_causes_no_election() {
+    with_cluster(async |cluster| {
+        let at = (leader(&cluster.create(3).await) + 1) % 3;
+        let (terms, process) = (cluster.terms(), cluster.servers[at].0.clone());
+        (1..3).for_each(|step| cluster.cut(at, (at + step) % 3));
+        cluster.world.sleep(SETTLE).await;
+        cluster.world.heal(process.host());
+        for is_paused in [false, true, false] {
+            process.set_paused(is_paused);
+            cluster.world.sleep(SETTLE).await;
+        }
+        for _ in 0..5 {
+            cluster.world.reset_connections(process.host());
+            cluster.world.sleep(SETTLE).await;
+        }
+        assert_eq!(cluster.terms(), terms);
+        assert!(cluster.unhealthy().await.is_empty());
+    });
+}
+
+#[test]
+fn the_lead_moves_to_the_server_that_all_reach() {
+    with_cluster(async |cluster| {
+        let at = leader(&cluster.create(3).await);
+        cluster.cut(at, (at + 1) % 3);
+        assert!(cluster.acknowledges(at).await);
+        cluster.world.sleep(SETTLE).await;
+        for at in 0..3 {
+            assert!(cluster.acknowledges(at).await, "{at}");
+        }
+    });
+}
