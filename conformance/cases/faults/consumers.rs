@@ -22,6 +22,7 @@ crate::cases! {
     cluster unwanted_messages_displace_nothing_on_a_follower => [],
     better a_later_consumer_makes_no_follower_evict => "old-filters",
     better a_recreated_consumer_leaves_no_surplus => "old-filters",
+    better a_surplus_goes_without_an_upstream_server => "old-filters",
     cluster no_consumer_is_placed_on_a_crashed_server => [],
 }
 
@@ -300,5 +301,32 @@ async fn a_recreated_consumer_leaves_no_surplus(cx: Cx) {
             eventually(ELECTION, async || fleet.replica(0, "S").await["state"]["messages"] == 1)
                 .await;
         }
+    }
+}
+
+/// The only upstream server leads, and is killed before its followers have compared their stores.
+async fn a_surplus_goes_without_an_upstream_server(cx: Cx) {
+    let mut fleet = Fleet::of_processes(&cx, &["", "", "2.15.1"]).await;
+    let js = fleet.js(0);
+    let config =
+        stream("S", 3, json!({"retention": "interest", "subjects": ["S.*"], "max_msgs": 30}));
+    eventually(ELECTION, async || js.poll("STREAM.CREATE.S", config.clone()).await.is_some()).await;
+    for name in ["C", "D"] {
+        js.consumer("S", name, json!({"filter_subject": format!("S.{name}")})).await;
+    }
+    hand_lead(&js, "S", 2).await;
+    js.publish("S.C", "").await;
+    js.publish_many("S.D", 20).await;
+    js.poll("CONSUMER.DELETE.S.D", Value::Null).await.expect("deleted");
+    js.consumer("S", "D", json!({"filter_subject": "S.D"})).await;
+    js.publish("S.D", "").await;
+    fleet.kill(2).await;
+    for at in 0..2 {
+        eventually(ELECTION, async || {
+            let state = fleet.replica(at, "S").await["state"].take();
+            // On upstream's server, chance decides.
+            state["last_seq"] == 22 && (cx.on_upstream() || state["messages"] == 2)
+        })
+        .await;
     }
 }

@@ -202,6 +202,7 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     if !is_queue && !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
+    stream.replica().inspect(|replica| remove_orphans(stream, replica));
     // Only a search without a budget is sure to reach the end.
     let undecided =
         stream.replica().filter(|_| budget == u64::MAX).and_then(|it| it.take_undecided());
@@ -213,8 +214,45 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     }
 }
 
-/// Removes the unneeded messages of `filter` from `next` on. It stops at the backlog of a consumer.
-fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64, budget: &mut u64) {
+/// Removes the messages that this leader [has noted](Replica::note_orphans) as a follower. It may have
+/// heard of the deletion late, so a consumer keeps those that were published after its creation.
+fn remove_orphans(stream: &Arc<Stream>, replica: &Replica) {
+    let mut orphans = Vec::from_iter(replica.take_orphans());
+    let node = replica.node().filter(|_| !orphans.is_empty() && drops_unwanted(stream));
+    let Some(node) = node else { return };
+    let created = |consumer: Arc<dyn StreamConsumer>| {
+        let assigned = node.consumer(replica.assignment().account(), &stream.name, consumer.name());
+        (assigned.map_or(i64::MIN, |it| it.created.unix_ns()), consumer)
+    };
+    let consumers: Vec<_> = stream.all_attached().into_iter().map(created).collect();
+    let mut message = StoredMessage::default();
+    orphans.retain(|seq| {
+        let is_stored = stream.lock().store.get_mut().load(*seq, &mut message).is_ok();
+        let mut older = consumers.iter().filter(|(created, _)| *created <= message.time_ns);
+        is_stored && !older.any(|(_, consumer)| consumer.needs(*seq, message.subject()))
+    });
+    service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+        stream.remove_done(&orphans, posts)
+    });
+}
+
+/// Removes the unneeded messages of `filter` from `next` on.
+fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], next: u64, budget: &mut u64) {
+    find_unneeded(stream, filter, next, budget, |seqs| {
+        service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+            stream.remove_done(seqs, posts)
+        });
+    });
+}
+
+/// Passes those messages to `take`. It stops at the backlog of a consumer.
+fn find_unneeded(
+    stream: &Stream,
+    filter: &[u8],
+    mut next: u64,
+    budget: &mut u64,
+    take: impl Fn(&[u64]),
+) {
     let (mut check, last_seq) = (InterestCheck::new(stream), stream.state().last_seq);
     while next <= last_seq && !check.are_all_needed(filter, next) {
         if *budget == 0
@@ -230,9 +268,7 @@ fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64, budget: &
         let Some(last) = last else { return };
         next = last + 1;
         if !gone.is_empty() {
-            service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-                stream.remove_done(&gone, posts);
-            });
+            take(&gone);
         }
     }
 }
@@ -261,11 +297,23 @@ pub fn remove_unneeded_before(stream: &Arc<Stream>, end: u64) {
 
 /// Removes the messages that only a deleted consumer with this configuration needed. It needed none
 /// before `from`. Blocks.
-pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64) {
+pub fn consumer_removed(stream: &Arc<Stream>, name: &str, config: &ConsumerConfig, from: u64) {
     // A consumer that skips messages has held some below its floor.
     let skips = config.opt_start_seq > 0 || config.deliver_policy == DeliverPolicy::LastPerSubject;
     let from = if skips { 1 } else { from };
-    stream.replica().inspect(|replica| replica.remove_surplus_soon(stream, from));
+    let mut budget = FOREGROUND_UNITS;
+    let searches: Vec<&[u8]> = match filters(config).count() > SEARCHES_MAX {
+        true => vec![b">"],
+        false => filters(config).collect(),
+    };
+    if let Some(replica) = stream.replica() {
+        if drops_unwanted(stream) && replica.notes_orphans_of(stream, name) {
+            for filter in &searches {
+                find_unneeded(stream, filter, from, &mut budget, |seqs| replica.note_orphans(seqs));
+            }
+        }
+        replica.remove_surplus_soon(stream, from);
+    }
     if !drops_unwanted(stream)
         || !stream.leads()
         || defers_from(stream, 1)
@@ -274,12 +322,7 @@ pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64
         return;
     }
     if stream.num_consumers() > 0 {
-        let mut budget = FOREGROUND_UNITS;
-        let mut remove = |filter| remove_unneeded(stream, filter, from, &mut budget);
-        match filters(config).count() > SEARCHES_MAX {
-            true => remove(b">"),
-            false => filters(config).for_each(remove),
-        }
+        searches.iter().for_each(|filter| remove_unneeded(stream, filter, from, &mut budget));
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());
         stream.propose(&Purge { stream: name, last_seq, ..Purge::default() }.encode());
