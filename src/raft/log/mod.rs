@@ -430,7 +430,12 @@ impl Log {
     /// # Errors
     /// If they cannot be written.
     pub fn flush(&mut self) -> Result<(), LogError> {
-        Ok(self.entries.store().flush()?)
+        self.entries.store().flush()?;
+        // The driver caches the entries that it still needs.
+        if let Entries::File(store) = &mut self.entries {
+            store.forget_flushed();
+        }
+        Ok(())
     }
 
     /// Writes all appended entries and returns the sync that makes them survive a power loss;

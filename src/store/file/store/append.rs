@@ -254,6 +254,11 @@ impl FileStore {
         self.writing(Self::sync_batch)
     }
 
+    /// Keeps no copy of the flushed records, for an owner that has its own.
+    pub(crate) fn forget_flushed(&mut self) {
+        self.blocks.back_mut().into_iter().for_each(MessageBlock::reuse_tail);
+    }
+
     pub(super) fn sync_batch(&mut self) -> Result<SyncBatch, StoreError> {
         self.flush_last()?;
         // This batch may end before the last one does, and must not vouch for that one's files unsynced.

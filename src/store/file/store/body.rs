@@ -64,10 +64,17 @@ impl Body {
             self.written = self.len();
         }
         if self.tail.len() >= TAIL_KEPT {
+            self.reuse_tail();
+        }
+        Ok(waits)
+    }
+
+    /// Empties the write buffer if it is fully flushed. Its records are then read from the file.
+    pub fn reuse_tail(&mut self) {
+        if self.len() == self.written {
             self.tail_at = self.written;
             self.tail.clear();
         }
-        Ok(waits)
     }
 
     /// The buffered records.

@@ -230,6 +230,11 @@ impl MessageBlock {
         self.places.close(disk);
     }
 
+    /// See [`Body::reuse_tail`].
+    pub fn reuse_tail(&mut self) {
+        self.body.reuse_tail();
+    }
+
     /// Frees a write buffer that has grown, if it is flushed.
     pub fn shrink(&mut self) {
         self.body.shrink();
