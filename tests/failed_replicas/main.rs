@@ -795,3 +795,26 @@ fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
         });
     }
 }
+
+#[test]
+fn a_recreated_consumer_inherits_no_backlog() {
+    with_cluster(async |cluster| {
+        let config =
+            json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3, "retention": "interest"});
+        cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
+        let create = |name: &str| {
+            let config = json!({"durable_name": name, "filter_subject": format!("S.{name}"), "ack_policy": "explicit"});
+            (format!("CONSUMER.CREATE.S.{name}"), json!({"stream_name": "S", "config": config}))
+        };
+        cluster.burst(0, &[create("a"), create("b")]).await;
+        for _ in 0..4 {
+            cluster.send(&("PUB S.b 0\r\n\r\n".repeat(5000) + "PUB S.a 0\r\n\r\n")).await;
+        }
+        cluster.burst(0, &[("CONSUMER.DELETE.S.b".to_owned(), json!({})), create("b")]).await;
+        let state = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await["state"].take();
+        assert_eq!(
+            [&state["last_seq"], &state["consumer_count"], &state["messages"]],
+            [20_004, 2, 4]
+        );
+    });
+}

@@ -113,7 +113,7 @@ impl Stream {
         self.delete_consumer_folder(name)?;
         if self.forget_unopened(name) {
             // The stream kept messages of all subjects, as for a consumer without a filter.
-            retention::consumer_removed(self, name, &ConsumerConfig::default(), 1);
+            retention::consumer_removed(self, &ConsumerConfig::default(), 1);
         }
         Ok(())
     }

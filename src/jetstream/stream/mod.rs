@@ -316,7 +316,7 @@ impl Stream {
         let leads = consumer.leads();
         let deleted = consumer.delete();
         self.lock().readers.remove(consumer.id());
-        retention::consumer_removed(self, name, &consumer.config(), consumer.in_progress().start);
+        retention::consumer_removed(self, &consumer.config(), consumer.in_progress().start);
         deleted?;
         if leads {
             self.publish_consumer_advisory(name, Action::Delete);

@@ -71,15 +71,18 @@ fn defers_from(stream: &Stream, seq: u64) -> bool {
 /// Puts removals off while the cluster may have consumers that are not open here yet, since
 /// those may need the messages. Returns whether it did.
 fn awaits_consumers(stream: &Stream) -> bool {
-    let lacks =
-        |replica: &Arc<Replica>| replica.consumer_count() > Some(stream.num_consumers() as u64);
+    let lacks = |replica: &Arc<Replica>| lacks_consumers(stream, replica);
     let waiting = uninformed_replica(stream).or_else(|| stream.replica().filter(lacks));
     waiting.inspect(Replica::enforce_retention_soon).is_some()
 }
 
+fn lacks_consumers(stream: &Stream, replica: &Replica) -> bool {
+    replica.consumer_count() > Some(stream.num_consumers() as u64)
+}
+
 /// Whether messages without an interested consumer are dropped: with interest retention, if all
 /// consumers could be opened.
-fn drops_unwanted(stream: &Stream) -> bool {
+pub(super) fn drops_unwanted(stream: &Stream) -> bool {
     stream.config().retention == RetentionPolicy::Interest
         && !stream.keeps_all.load(Ordering::Relaxed)
 }
@@ -202,7 +205,7 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     if !is_queue && !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
-    stream.replica().inspect(|replica| remove_orphans(stream, replica));
+    stream.replica().inspect(|replica| replica.remove_backlogs(stream));
     // Only a search without a budget is sure to reach the end.
     let undecided =
         stream.replica().filter(|_| budget == u64::MAX).and_then(|it| it.take_undecided());
@@ -214,45 +217,8 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     }
 }
 
-/// Removes the messages that this leader [has noted](Replica::note_orphans) as a follower. It may have
-/// heard of the deletion late, so a consumer keeps those that were published after its creation.
-fn remove_orphans(stream: &Arc<Stream>, replica: &Replica) {
-    let mut orphans = Vec::from_iter(replica.take_orphans());
-    let node = replica.node().filter(|_| !orphans.is_empty() && drops_unwanted(stream));
-    let Some(node) = node else { return };
-    let created = |consumer: Arc<dyn StreamConsumer>| {
-        let assigned = node.consumer(replica.assignment().account(), &stream.name, consumer.name());
-        (assigned.map_or(i64::MIN, |it| it.created.unix_ns()), consumer)
-    };
-    let consumers: Vec<_> = stream.all_attached().into_iter().map(created).collect();
-    let mut message = StoredMessage::default();
-    orphans.retain(|seq| {
-        let is_stored = stream.lock().store.get_mut().load(*seq, &mut message).is_ok();
-        let mut older = consumers.iter().filter(|(created, _)| *created <= message.time_ns);
-        is_stored && !older.any(|(_, consumer)| consumer.needs(*seq, message.subject()))
-    });
-    service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-        stream.remove_done(&orphans, posts)
-    });
-}
-
-/// Removes the unneeded messages of `filter` from `next` on.
-fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], next: u64, budget: &mut u64) {
-    find_unneeded(stream, filter, next, budget, |seqs| {
-        service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-            stream.remove_done(seqs, posts)
-        });
-    });
-}
-
-/// Passes those messages to `take`. It stops at the backlog of a consumer.
-fn find_unneeded(
-    stream: &Stream,
-    filter: &[u8],
-    mut next: u64,
-    budget: &mut u64,
-    take: impl Fn(&[u64]),
-) {
+/// Removes the unneeded messages of `filter` from `next` on. It stops at the backlog of a consumer.
+fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64, budget: &mut u64) {
     let (mut check, last_seq) = (InterestCheck::new(stream), stream.state().last_seq);
     while next <= last_seq && !check.are_all_needed(filter, next) {
         if *budget == 0
@@ -268,7 +234,9 @@ fn find_unneeded(
         let Some(last) = last else { return };
         next = last + 1;
         if !gone.is_empty() {
-            take(&gone);
+            service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                stream.remove_done(&gone, posts);
+            });
         }
     }
 }
@@ -297,32 +265,32 @@ pub fn remove_unneeded_before(stream: &Arc<Stream>, end: u64) {
 
 /// Removes the messages that only a deleted consumer with this configuration needed. It needed none
 /// before `from`. Blocks.
-pub fn consumer_removed(stream: &Arc<Stream>, name: &str, config: &ConsumerConfig, from: u64) {
+pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64) {
     // A consumer that skips messages has held some below its floor.
     let skips = config.opt_start_seq > 0 || config.deliver_policy == DeliverPolicy::LastPerSubject;
     let from = if skips { 1 } else { from };
-    let mut budget = FOREGROUND_UNITS;
+    stream.replica().inspect(|replica| replica.remove_surplus_soon(stream, from));
+    if !drops_unwanted(stream) {
+        return;
+    }
+    // Before the table is found recent: later messages may be for a consumer that it lacks.
+    let seqs = from..stream.state().last_seq.saturating_add(1);
     let searches: Vec<&[u8]> = match filters(config).count() > SEARCHES_MAX {
         true => vec![b">"],
         false => filters(config).collect(),
     };
-    if let Some(replica) = stream.replica() {
-        if drops_unwanted(stream) && replica.notes_orphans_of(stream, name) {
-            for filter in &searches {
-                find_unneeded(stream, filter, from, &mut budget, |seqs| replica.note_orphans(seqs));
-            }
-        }
-        replica.remove_surplus_soon(stream, from);
-    }
-    if !drops_unwanted(stream)
-        || !stream.leads()
-        || defers_from(stream, 1)
-        || awaits_consumers(stream)
-    {
-        return;
-    }
-    if stream.num_consumers() > 0 {
+    if !stream.leads() || defers_from(stream, 1) || awaits_consumers(stream) {
+        // Without a size limit a surplus does no harm, so nothing is removed by a table that may be old.
+        let replica =
+            stream.replica().filter(|it| has_size_limit(stream) && !lacks_consumers(stream, it));
+        replica.inspect(|replica| replica.note_backlog(stream, &searches, seqs));
+    } else if stream.num_consumers() > 0 {
+        let mut budget = FOREGROUND_UNITS;
         searches.iter().for_each(|filter| remove_unneeded(stream, filter, from, &mut budget));
+        if let Some(replica) = stream.replica().filter(|_| budget == 0) {
+            replica.note_backlog(stream, &searches, seqs);
+            replica.remove_backlogs(stream);
+        }
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());
         stream.propose(&Purge { stream: name, last_seq, ..Purge::default() }.encode());
@@ -366,7 +334,7 @@ impl State {
 
 impl Stream {
     /// Removes messages that no consumer needs. A replicated stream proposes the removals instead.
-    fn remove_done(self: &Arc<Self>, seqs: &[u64], posts: &mut Posts) {
+    pub(super) fn remove_done(self: &Arc<Self>, seqs: &[u64], posts: &mut Posts) {
         for seqs in seqs.chunks(BATCH_MAX) {
             match self.is_replicated() {
                 true => self.propose_removals(seqs, posts),

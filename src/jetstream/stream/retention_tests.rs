@@ -137,6 +137,6 @@ async fn deleting_a_consumer_with_many_filters_reads_the_stream_once() {
     (0..MESSAGES).for_each(|n| bench.publish(&format!("s.{n}"), "", b""));
     let filter_subjects = (0..1_000).map(|n| format!("*.x{n}")).collect();
     let config = ConsumerConfig { filter_subjects, ..Default::default() };
-    let ((), work) = long_step::measure(|| consumer_removed(&stream, "deleted", &config, 1));
+    let ((), work) = long_step::measure(|| consumer_removed(&stream, &config, 1));
     assert!(work < 4 * MESSAGES, "{work}");
 }

@@ -13,6 +13,7 @@
 //! | `feed.rs` | serving those messages |
 //! | `leader_gaps.rs` | asking which messages the leader does not have |
 //! | `surplus.rs` | removing those messages before this replica leads |
+//! | `backlogs.rs` | removing the messages of deleted consumers later |
 //! | `leftovers.rs` | acknowledged messages that only a follower still has |
 //! | `questions.rs` | info and catch-up requests from other servers |
 //!
@@ -21,6 +22,7 @@
 //! Raft group and is always its own leader.
 
 mod archive;
+mod backlogs;
 mod catch_up;
 mod drain;
 pub mod entries;
@@ -83,6 +85,7 @@ pub struct Replica {
     /// The first message that may be kept only because the table was old; `u64::MAX` for none.
     undecided_from: AtomicU64,
     surplus: surplus::Surplus,
+    backlogs: backlogs::Backlogs,
     /// See [`Replica::await_table_of`].
     awaited_table_time: AtomicU64,
     /// No message is dropped until the table has the meta log up to here.
@@ -179,6 +182,7 @@ impl Stream {
             unneeded_seq: AtomicU64::new(0),
             undecided_from: AtomicU64::new(u64::MAX),
             surplus: surplus::Surplus::default(),
+            backlogs: backlogs::Backlogs::default(),
             awaited_table_time: AtomicU64::new(0),
             awaited_meta_index: AtomicU64::new(0),
             table_covers: AtomicU64::new(0),

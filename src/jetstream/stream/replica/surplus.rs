@@ -3,18 +3,16 @@
 //! Upstream's servers each remove a deleted consumer's messages by themselves, without an entry. This
 //! server follows the leader's store instead, since its table may lack a newer consumer. As a leader
 //! it could ask nobody, and the surplus would displace wanted messages. So until it has compared, it
-//! leaves the lead to upstream's servers. If none is left, it removes what they would have.
+//! leaves the lead to upstream's servers. If none is left, `backlogs.rs` takes over.
 
 use super::Replica;
 use super::catch_up::POLL;
 use crate::base::Mono;
-use crate::base::lock::{Mutex, Rank};
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::RetentionPolicy;
 use crate::raft::core::HEARTBEAT;
 use crate::raft::wire::PeerId;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -35,18 +33,11 @@ pub(super) struct Surplus {
     rests_until: tokio::sync::Mutex<Mono>,
     /// This replica has passed the lead on, and no other has led since.
     has_declined: AtomicBool,
-    /// The messages that only deleted consumers needed, until a search has compared them.
-    orphans: Mutex<BTreeSet<u64>>,
 }
 
 impl Default for Surplus {
     fn default() -> Self {
-        Self {
-            from: u64::MAX.into(),
-            rests_until: Mono(0).into(),
-            has_declined: false.into(),
-            orphans: Mutex::new(Rank::Leaf, BTreeSet::new()),
-        }
+        Self { from: u64::MAX.into(), rests_until: Mono(0).into(), has_declined: false.into() }
     }
 }
 
@@ -85,55 +76,22 @@ impl Replica {
         }
         let from = self.surplus.from.swap(u64::MAX, Ordering::SeqCst);
         let Some(group) = group() else { return };
+        let Some(node) = self.node() else { return };
         // Under one of our leaders, the surplus may still be from the time of one of upstream's.
-        if !self.is_mixed() && !stream.has_undecided() {
-            return drop(self.take_orphans());
+        let is_ours = |peer| peer == node.id || node.peers().is_ours(peer);
+        if group.peers().into_iter().all(is_ours) && !stream.has_undecided() {
+            return;
         }
-        let orphans = self.surplus.orphans.lock().clone();
-        if group.leader().is_some_and(|leader| leader != stream.ctx.peer_id())
+        if group.leader().is_some_and(|leader| leader != node.id)
             && !self.is_catching_up()
             && let Some(gaps) = self.ask_for_gaps(stream, &group, 0, Some(from)).await
             && self.lifecycle.has(&group)
         {
             stream.remove_gaps(&gaps);
-            self.surplus.orphans.lock().retain(|seq| !orphans.contains(seq));
             *rests_until = clock.now().after(clock.now().since(begins) * REST_FACTOR);
         } else {
             self.remove_surplus_soon(stream, from);
         }
-    }
-
-    fn is_mixed(&self) -> bool {
-        self.node().zip(self.group()).is_some_and(|(node, group)| {
-            group.peers().into_iter().any(|peer| peer != node.id && !node.peers().is_ours(peer))
-        })
-    }
-
-    /// Whether this follower has to note the messages that only the consumer `deleted` needed. It
-    /// cannot tell them while another consumer is not open yet.
-    pub fn notes_orphans_of(&self, stream: &Stream, deleted: &str) -> bool {
-        let is_open = |name: &String| name == deleted || stream.attached(name).is_some();
-        retention::has_size_limit(stream)
-            && !self.leads()
-            && self.is_mixed()
-            && self.consumer_names().is_some_and(|names| names.iter().all(is_open))
-    }
-
-    fn consumer_names(&self) -> Option<Vec<String>> {
-        let (node, assignment) = (self.node()?, self.assignment());
-        let table = node.table();
-        let known = table.get(assignment.account(), &assignment.config.name)?;
-        Some(known.consumers.values().map(|consumer| consumer.name.clone()).collect())
-    }
-
-    /// Notes messages that only a deleted consumer needed.
-    pub fn note_orphans(&self, seqs: &[u64]) {
-        self.surplus.orphans.lock().extend(seqs);
-    }
-
-    /// Takes the noted messages, about which no leader could be asked.
-    pub fn take_orphans(&self) -> BTreeSet<u64> {
-        std::mem::take(&mut *self.surplus.orphans.lock())
     }
 
     /// Passes the lead of `term` to one of upstream's servers if a search is pending. Returns whether it
