@@ -11,15 +11,19 @@ usage: compare [options]             core NATS
        compare mesh [options]        routes, leaf nodes and WebSocket
        compare cluster [options]     JetStream on three servers
        compare mqtt [options]        MQTT, also beside Mosquitto if that is on the PATH
+       compare shapes [options]      shapes of real use, each at a size and at ten times that
        compare store [options]       a filled and reopened stream (compare store --help)
 
   --ours PATH        our server            (target/release/nats-server)
   --upstream PATH    upstream's server     ($NATS_SERVER_UPSTREAM)
   --scenario PART    only scenarios whose name contains PART (repeatable; =NAME is exact)
-  --rounds N         rounds per scenario   (7)
+  --rounds N         rounds per scenario   (7; shapes: 1)
   --seconds S        seconds measured per run (3)
   --messages N       messages stored before a restart, on a fifth as many subjects, and five
                      times those stored before a history is read (5000000)
+  --replicas N       shapes: 1 for one server, 3 for a cluster (1)
+  --scale X          shapes: X times the sizes (1)
+  --large            shapes: those with a large size, at that size (--list shows it)
   --quick            1 round of 1 s, 500,000 messages: is everything all right?
   --control          run upstream a second time in every round: the A=A ratio is the noise
   --no-syscalls      do not count system calls with perf
@@ -32,7 +36,7 @@ usage: compare [options]             core NATS
 /// What the command line asks for.
 pub enum Command {
     Help,
-    List(Group),
+    List(Args),
     Run(Args),
 }
 
@@ -44,6 +48,7 @@ pub enum Group {
     Mesh,
     Cluster,
     Mqtt,
+    Shapes,
 }
 
 /// The options of a run.
@@ -58,6 +63,11 @@ pub struct Args {
     pub seconds: f64,
     /// Messages that JetStream's scenarios store before they measure.
     pub messages: u64,
+    /// Servers of a shape, and replicas of its streams.
+    pub replicas: usize,
+    /// Multiplies the sizes of the shapes.
+    pub scale: f64,
+    pub large: bool,
     pub quick: bool,
     pub control: bool,
     pub syscalls: bool,
@@ -76,6 +86,9 @@ impl Default for Args {
             rounds: 7,
             seconds: 3.0,
             messages: 5_000_000,
+            replicas: 1,
+            scale: 1.0,
+            large: false,
             quick: false,
             control: false,
             syscalls: true,
@@ -98,7 +111,7 @@ impl Args {
 
 /// Reads the arguments after the program's name.
 pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
-    let (mut args, mut list) = (Args::default(), false);
+    let (mut args, mut list, mut rounds) = (Args::default(), false, None);
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         match word.as_str() {
@@ -106,14 +119,18 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
             "mesh" => args.group = Group::Mesh,
             "cluster" => args.group = Group::Cluster,
             "mqtt" => args.group = Group::Mqtt,
+            "shapes" => args.group = Group::Shapes,
             "--ours" => args.ours = value()?.into(),
             "--upstream" => args.upstream = value()?.into(),
             "--scenario" => args.scenarios.push(value()?),
-            "--rounds" => args.rounds = number(&word, &value()?)?,
+            "--rounds" => rounds = Some(number(&word, &value()?)?),
             "--seconds" => args.seconds = number(&word, &value()?)?,
             "--messages" => args.messages = number(&word, &value()?)?,
+            "--replicas" => args.replicas = number(&word, &value()?)?,
+            "--scale" => args.scale = number(&word, &value()?)?,
+            "--large" => args.large = true,
             "--quick" => {
-                (args.quick, args.rounds, args.seconds, args.messages) = (true, 1, 1.0, 500_000);
+                (args.quick, rounds, args.seconds, args.messages) = (true, Some(1), 1.0, 500_000);
             }
             "--control" => args.control = true,
             "--no-syscalls" => args.syscalls = false,
@@ -124,8 +141,13 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
             other => return Err(format!("unknown option {other}")),
         }
     }
+    args.rounds =
+        rounds.unwrap_or(if matches!(args.group, Group::Shapes) { 1 } else { args.rounds });
+    if ![1, 3].contains(&args.replicas) || !(0.1..=1000.0).contains(&args.scale) {
+        return Err("--replicas must be 1 or 3 and --scale between 0.1 and 1000".into());
+    }
     if list {
-        return Ok(Command::List(args.group));
+        return Ok(Command::List(args));
     }
     if args.rounds == 0 || !(0.1..=600.0).contains(&args.seconds) {
         return Err("--rounds must be at least 1 and --seconds between 0.1 and 600".into());

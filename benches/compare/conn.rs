@@ -22,13 +22,15 @@ pub struct Target {
     pub address: SocketAddr,
     /// User and password.
     pub login: Option<(String, String)>,
+    /// A user's JWT that is a bearer token.
+    pub jwt: Option<String>,
     pub tls: Option<Arc<ClientConfig>>,
     pub websocket: bool,
 }
 
 impl Target {
     pub fn plain(address: SocketAddr) -> Target {
-        Target { address, login: None, tls: None, websocket: false }
+        Target { address, login: None, jwt: None, tls: None, websocket: false }
     }
 
     /// Connects and says nothing.
@@ -84,6 +86,9 @@ impl Target {
         if let Some((user, password)) = &self.login {
             options["user"] = user.as_str().into();
             options["pass"] = password.as_str().into();
+        }
+        if let Some(jwt) = &self.jwt {
+            options["jwt"] = jwt.as_str().into();
         }
         conn.send(format!("CONNECT {options}\r\nPING\r\n").as_bytes())?;
         await_text(&mut conn, b"PONG\r\n")?;
@@ -195,7 +200,7 @@ impl Write for Buffered {
 
 /// Reads until the server has said `text` and is at the end of a line (it may send INFO again at
 /// any time); an `-ERR` is an error.
-fn await_text(from: &mut impl Read, text: &[u8]) -> Result<()> {
+pub fn await_text(from: &mut impl Read, text: &[u8]) -> Result<()> {
     let mut seen = Vec::new();
     let mut piece = [0; 4096];
     while !seen.ends_with(b"\r\n") || memchr::memmem::find(&seen, text).is_none() {

@@ -47,8 +47,18 @@ pub enum Frame {
     Other(usize),
 }
 
-/// Looks at the start of `bytes`; fails on `-ERR` and on what is no protocol.
+/// Like [`frame`], where every message has a tag.
 pub fn look(bytes: &[u8]) -> Result<Frame> {
+    match frame(bytes)? {
+        Frame::Msg { head, size: ..TAG, .. } => {
+            Err(format!("a message without a tag: {}", bytes[..head].escape_ascii()))
+        }
+        frame => Ok(frame),
+    }
+}
+
+/// Looks at the start of `bytes`; fails on `-ERR` and on what is no protocol.
+fn frame(bytes: &[u8]) -> Result<Frame> {
     let Some(end) = memchr::memchr(b'\n', bytes) else {
         return if bytes.len() > 8192 { Err("a line without end".into()) } else { Ok(Frame::Part) };
     };
@@ -58,8 +68,8 @@ pub fn look(bytes: &[u8]) -> Result<Frame> {
     if with_headers || line.starts_with(b"MSG ") {
         let (size, rest) = last_number(line);
         let headers = if with_headers { last_number(rest).0 } else { 0 };
-        return if size < TAG || headers > size {
-            Err(format!("a message without a tag: {}", line.escape_ascii()))
+        return if headers > size {
+            Err(format!("headers longer than their message: {}", line.escape_ascii()))
         } else {
             Ok(Frame::Msg { head, headers, size })
         };
@@ -117,7 +127,7 @@ impl<'a> Messages<'a> {
     #[inline]
     pub fn next(&mut self, answers: &mut Vec<u8>) -> Result<Option<Message<'a>>> {
         loop {
-            match look(self.rest)? {
+            match frame(self.rest)? {
                 Frame::Part => return Ok(None),
                 Frame::Msg { head, size, .. } if self.rest.len() < head + size + 2 => {
                     return Ok(None);

@@ -12,6 +12,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod args;
+mod client;
 mod conn;
 mod crowd;
 mod flow;
@@ -29,13 +30,14 @@ mod sample;
 mod scenario;
 mod server;
 mod settings;
+mod shapes;
 mod store;
 mod subscribe;
 mod websocket;
 
 use std::process::ExitCode;
 
-use args::{Args, Command};
+use args::{Args, Command, Group};
 use report::Report;
 use scenario::Scenario;
 
@@ -58,8 +60,8 @@ fn main() -> ExitCode {
             println!("{}", args::USAGE);
             ExitCode::SUCCESS
         }
-        Ok(Command::List(group)) => {
-            for scenario in scenario::all(group) {
+        Ok(Command::List(args)) => {
+            for scenario in scenario::all(&args) {
                 println!("{:<22} {}", scenario.name, scenario.title);
             }
             ExitCode::SUCCESS
@@ -82,7 +84,7 @@ fn run(args: &Args) -> Result<()> {
     let limit = server::raise_open_files();
     let mut report = Report::new(args, limit)?;
     let scenarios: Vec<Scenario> =
-        scenario::all(args.group).into_iter().filter(|s| args.selects(s.name)).collect();
+        scenario::all(args).into_iter().filter(|s| args.selects(s.name)).collect();
     if scenarios.is_empty() {
         return Err("no scenario has such a name (--list shows them)".into());
     }
@@ -95,7 +97,10 @@ fn run(args: &Args) -> Result<()> {
         }
         report.write_json()?; // What there is so far: the run may be broken off.
     }
-    report.summary();
+    match args.group {
+        Group::Shapes => println!("{}", shapes::table::summary(&report)),
+        _ => report.summary(),
+    }
     if let Some(path) = &args.write {
         if failures.is_empty() {
             markdown::write(&report, path)?;
@@ -118,6 +123,9 @@ fn rounds(args: &Args, scenario: &Scenario, report: &mut Report) -> Result<()> {
             }
         }
     }
-    report.print_rows(scenario);
+    match args.group {
+        Group::Shapes => shapes::table::print_row(report, scenario),
+        _ => report.print_rows(scenario),
+    }
     Ok(())
 }

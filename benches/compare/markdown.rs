@@ -4,9 +4,10 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-use crate::Result;
+use crate::args::Group;
 use crate::report::{METRICS, Report};
 use crate::sample::{Comparison, FURTHER, Lane};
+use crate::{Result, shapes};
 
 const PREFACE: &str = "\
 # Performance
@@ -24,13 +25,24 @@ and order. Generator and server share the machine, so throughput is what both re
 
 /// Writes the page to `path`.
 pub fn write(report: &Report, path: &Path) -> Result<()> {
-    let mut text = String::from(PREFACE);
-    text += "\n## Conditions\n\n";
+    let (preface, tables) = match report.args.group {
+        Group::Shapes => ("# Shapes\n", shapes::table::whole(report)),
+        _ => (PREFACE, tables(report)),
+    };
+    let mut text = format!("{preface}\n## Conditions\n\n");
     for (name, value) in report.conditions_list() {
         let _ = writeln!(text, "- {name}: {value}");
     }
     text += "\n## Ratios to upstream\n\n";
-    text += &ratios(report, Lane::Ours, Lane::Upstream);
+    text += &tables;
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+    }
+    fs::write(path, text).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+fn tables(report: &Report) -> String {
+    let mut text = ratios(report, Lane::Ours, Lane::Upstream);
     text += "\n## Figures\n\n";
     text += &figures(report);
     for Comparison { lane, to, heading, .. } in FURTHER {
@@ -38,10 +50,7 @@ pub fn write(report: &Report, path: &Path) -> Result<()> {
             let _ = write!(text, "\n## {heading}\n\n{}", ratios(report, lane, to));
         }
     }
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    }
-    fs::write(path, text).map_err(|e| format!("{}: {e}", path.display()))
+    text
 }
 
 fn ratios(report: &Report, lane: Lane, to: Lane) -> String {

@@ -54,14 +54,15 @@ impl Account {
         let user = (self.user_ticks - earlier.user_ticks) as f64;
         let system = (self.system_ticks - earlier.system_ticks) as f64;
         let ended = earlier.threads.keys().any(|id| !self.threads.contains_key(id));
-        let total = if ended {
-            // The scheduler's line of a thread goes with it; the ticks of the process stay.
-            (user + system) / rustix::param::clock_ticks_per_second() as f64
-        } else {
-            let before = |id: &u32| earlier.threads.get(id).copied().unwrap_or(0);
-            let spent = |(id, now): (&u32, &u64)| now.saturating_sub(before(id));
-            self.threads.iter().map(spent).sum::<u64>() as f64 / 1e9
-        };
+        let before = |id: &u32| earlier.threads.get(id).copied().unwrap_or(0);
+        let spent = |(id, now): (&u32, &u64)| now.saturating_sub(before(id));
+        let scheduled = self.threads.iter().map(spent).sum::<u64>() as f64 / 1e9;
+        let tick = 1.0 / rustix::param::clock_ticks_per_second() as f64;
+        let ticked = (user + system) * tick;
+        // The scheduler's line of a thread goes with it; the ticks of the process stay. Only they
+        // show a thread that began and ended in between.
+        let is_incomplete = ended || ticked > scheduled + 2.0 * tick;
+        let total = if is_incomplete { ticked.max(scheduled) } else { scheduled };
         let share = if user + system > 0.0 { user / (user + system) } else { 0.0 };
         Cpu { user: total * share, system: total * (1.0 - share), total }
     }
@@ -86,7 +87,28 @@ impl Memory {
     }
 }
 
-/// Measures `work`, which does `count` things once, and the memory that each of them leaves taken.
+/// Measures `work`, which does `count` things once.
+pub fn cost<T>(
+    pids: &[u32],
+    row: &'static str,
+    count: usize,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<(Sample, T)> {
+    let (before, account, start) = (written(pids), Account::read(pids)?, Instant::now());
+    let made = work()?;
+    let sample = Sample {
+        row,
+        messages: count as f64,
+        seconds: start.elapsed().as_secs_f64(),
+        cpu: Account::read(pids)?.since(&account),
+        rss_peak_bytes: Memory::read(pids)?.peak,
+        written_bytes: written(pids).zip(before).map(|(now, before)| now - before),
+        ..Sample::default()
+    };
+    Ok((sample, made))
+}
+
+/// Like [`cost`], with the memory that each of the things leaves taken.
 pub fn once<T>(
     pids: &[u32],
     row: &'static str,
@@ -94,22 +116,32 @@ pub fn once<T>(
     work: impl FnOnce() -> Result<T>,
 ) -> Result<(Sample, T)> {
     let before = Memory::read(pids)?.now;
-    let (start, account) = (Instant::now(), Account::read(pids)?);
-    let made = work()?;
-    let seconds = start.elapsed().as_secs_f64();
-    let cpu = Account::read(pids)?.since(&account);
+    let (sample, made) = cost(pids, row, count, work)?;
     std::thread::sleep(SETTLE);
     let memory = Memory::read(pids)?;
-    let sample = Sample {
+    let bytes_each = Some(memory.now.saturating_sub(before) as f64 / count as f64);
+    Ok((Sample { rss_peak_bytes: memory.peak, bytes_each, ..sample }, made))
+}
+
+/// What processes have cost since their start at `begun`, in which they loaded `count` things.
+pub fn start(pids: &[u32], row: &'static str, count: u64, begun: Instant) -> Result<Sample> {
+    Ok(Sample {
         row,
         messages: count as f64,
-        seconds,
-        cpu,
-        rss_peak_bytes: memory.peak,
-        bytes_each: Some(memory.now.saturating_sub(before) as f64 / count as f64),
+        seconds: begun.elapsed().as_secs_f64(),
+        cpu: Account::read(pids)?.since(&Account::zero()),
+        rss_peak_bytes: Memory::read(pids)?.peak,
         ..Sample::default()
+    })
+}
+
+/// The bytes that these processes have written to files, if the kernel counts them.
+fn written(pids: &[u32]) -> Option<f64> {
+    let of = |pid: &u32| {
+        let io = read(&format!("/proc/{pid}/io")).ok()?;
+        io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse::<f64>().ok()
     };
-    Ok((sample, made))
+    pids.iter().map(of).sum()
 }
 
 fn read(path: &str) -> Result<String> {

@@ -56,7 +56,7 @@ pub struct Row {
 
 /// All results of a run and the conditions they were taken under.
 pub struct Report<'a> {
-    args: &'a Args,
+    pub args: &'a Args,
     entries: Vec<Entry>,
     pub rows: Vec<Row>,
     conditions: Vec<(&'static str, String)>,
@@ -72,7 +72,10 @@ impl<'a> Report<'a> {
         let cores = std::thread::available_parallelism().map_or(0, usize::from);
         let kernel = read("/proc/sys/kernel/osrelease");
         let kernel = kernel.split(['-', '\n']).next().unwrap_or("?").to_owned();
-        let rounds = format!("{} of {} s each, after 0.5 s of warm-up", args.rounds, args.seconds);
+        let rounds = match args.group {
+            Group::Shapes => format!("{}, with R{}", args.rounds, args.replicas),
+            _ => format!("{} of {} s each, after 0.5 s of warm-up", args.rounds, args.seconds),
+        };
         let mut conditions = vec![
             ("ours", server::version(&args.ours)?),
             ("upstream", server::version(&args.upstream)?),
@@ -216,7 +219,7 @@ fn head() -> String {
 }
 
 /// A number in a field of the table, or a dash.
-fn cell(value: Option<f64>, width: usize, digits: usize) -> String {
+pub fn cell(value: Option<f64>, width: usize, digits: usize) -> String {
     value.map_or_else(|| format!("{:>width$}", "-"), |v| format!("{v:>width$.digits$}"))
 }
 
@@ -231,6 +234,8 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 fn geometric_mean(values: impl Iterator<Item = f64>) -> Option<(f64, usize)> {
+    // A short run may have no tick of user or of system time.
+    let values = values.filter(|value| *value > 0.0);
     let (sum, count) = values.fold((0.0, 0), |(sum, count), v| (sum + v.ln(), count + 1));
     (count > 0).then(|| ((sum / count as f64).exp(), count))
 }

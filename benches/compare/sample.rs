@@ -98,6 +98,15 @@ pub struct Sample {
     /// Resident memory that each connection or subscription added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_each: Option<f64>,
+    /// Bytes that the server wrote to files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written_bytes: Option<f64>,
+    /// The longest round trip of a bystander, in microseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_us: Option<f64>,
+    /// CPU per operation, as a multiple of that at a tenth of the size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub growth: Option<f64>,
 }
 
 impl Sample {

@@ -13,6 +13,7 @@ use crate::request::{Requests, percentile};
 use crate::sample::{Lane, Sample};
 use crate::server::Server;
 use crate::settings::Settings;
+use crate::shapes;
 
 /// One load under one configuration.
 pub struct Scenario {
@@ -41,6 +42,7 @@ pub enum Load {
     },
     JetStream(jetstream::Load),
     Mqtt(mqtt::Load),
+    Shape(shapes::Shape),
 }
 
 impl Scenario {
@@ -77,7 +79,24 @@ impl Scenario {
 
     /// Runs the load once, against a fresh server.
     pub fn run(&self, args: &Args, lane: Lane) -> Result<Vec<Sample>> {
-        let settings = if lane == Lane::OursPlain { Settings::Plain } else { self.settings };
+        if let Load::Shape(shape) = &self.load {
+            return shape.at_both_sizes(|shape| {
+                self.run_on(args, lane, shape.settings(args), &Load::Shape(shape))
+            });
+        }
+        match lane {
+            Lane::OursPlain => self.run_on(args, lane, Settings::Plain, &self.load.unconfigured()),
+            _ => self.run_on(args, lane, self.settings, &self.load),
+        }
+    }
+
+    fn run_on(
+        &self,
+        args: &Args,
+        lane: Lane,
+        settings: Settings,
+        load: &Load,
+    ) -> Result<Vec<Sample>> {
         let mut server = match (lane, &args.mosquitto) {
             (Lane::Mosquitto, Some(binary)) => Server::mosquitto(binary),
             (Lane::Upstream | Lane::Control, _) => {
@@ -85,9 +104,7 @@ impl Scenario {
             }
             _ => Server::start(&args.ours, &args.upstream, settings),
         }?;
-        let load =
-            if lane == Lane::OursPlain { self.load.unconfigured() } else { self.load.clone() };
-        self.drive(args, &mut server, lane, &load).map_err(|why| format!("{why}\n{}", server.log()))
+        self.drive(args, &mut server, lane, load).map_err(|why| format!("{why}\n{}", server.log()))
     }
 
     fn drive(
@@ -120,6 +137,7 @@ impl Scenario {
             Load::Idle { connections } => crowd::idle(server, self.name, *connections),
             Load::Subscriptions { rows, count } => crowd::subscriptions(server, *rows, *count),
             Load::JetStream(load) => load.run(args, server, self.name),
+            Load::Shape(shape) => Ok(vec![shape.run(server)?]),
             Load::Mqtt(load) => Ok(vec![load.run(args, server, lane, self.name)?]),
         }
     }
@@ -160,14 +178,15 @@ fn requests(in_flight: usize) -> Load {
     Load::Requests { in_flight, beside: None }
 }
 
-/// The scenarios of a group in the order of the table.
-pub fn all(group: Group) -> Vec<Scenario> {
-    match group {
+/// The scenarios of the chosen group in the order of the table.
+pub fn all(args: &Args) -> Vec<Scenario> {
+    match args.group {
         Group::Core => core(),
         Group::JetStream => jetstream::scenarios(),
         Group::Mesh => mesh(),
         Group::Cluster => jetstream::cluster::scenarios(),
         Group::Mqtt => mqtt::scenarios(),
+        Group::Shapes => shapes::scenarios(args),
     }
 }
 

@@ -22,6 +22,8 @@ pub struct Server {
     pub target: Target,
     /// Where subscribers connect: another server or another account, if the settings have one.
     pub far: Target,
+    /// Of each process.
+    pub targets: Vec<Target>,
 }
 
 impl Server {
@@ -29,7 +31,13 @@ impl Server {
     /// `binary`, except where the settings ask for `upstream`.
     pub fn start(binary: &Path, upstream: &Path, settings: Settings) -> Result<Server> {
         let ports = (0..settings.nodes())
-            .map(|_| Ok(Ports { clients: free_address()?, other: free_address()? }))
+            .map(|_| {
+                Ok(Ports {
+                    clients: free_address()?,
+                    other: free_address()?,
+                    edge: free_address()?,
+                })
+            })
             .collect::<Result<Vec<_>>>()?;
         let (mut nodes, mut targets) = (Vec::new(), Vec::new());
         for (at, Ports { clients, .. }) in ports.iter().enumerate() {
@@ -40,7 +48,11 @@ impl Server {
             if let Some(file) = settings.write(folder.path(), &ports, at, &mut target)? {
                 arguments.extend(["-c".into(), file.into()]);
             }
-            let binary = if settings.is_upstream(at) { upstream } else { binary };
+            let mut binary = if settings.is_upstream(at) { upstream } else { binary };
+            if let Some(delay) = settings.sync_delay() {
+                arguments.splice(..0, delaying_syncs(binary, delay));
+                binary = Path::new("strace");
+            }
             let child = spawn(binary, &arguments, folder.path())?;
             let mut node = Node { child, binary: binary.into(), arguments, folder };
             node.await_ready(&target)?;
@@ -48,7 +60,7 @@ impl Server {
             targets.push(target);
         }
         let far = settings.far(&targets[targets.len() - 1], &ports[0]);
-        Ok(Server { nodes, target: targets.swap_remove(0), far })
+        Ok(Server { nodes, target: targets[0].clone(), far, targets })
     }
 
     /// Starts Mosquitto on a free port of 127.0.0.1 and waits until it listens.
@@ -61,7 +73,7 @@ impl Server {
         let mut node = Node { child, binary: binary.into(), arguments, folder };
         node.await_listener(address)?;
         let target = Target::plain(address);
-        Ok(Server { nodes: vec![node], far: target.clone(), target })
+        Ok(Server { nodes: vec![node], far: target.clone(), targets: vec![target.clone()], target })
     }
 
     /// Ends the first process by a signal, starts another one in its place, and waits until that
@@ -139,6 +151,16 @@ fn spawn(binary: &Path, arguments: &[OsString], folder: &Path) -> Result<Child> 
         .stderr(also)
         .spawn()
         .map_err(|e| format!("starting {}: {e}", binary.display()))
+}
+
+/// The arguments with which strace runs `binary` and prolongs each of its syncs. The server remains
+/// our child (`-D`), and its other system calls are not stopped.
+fn delaying_syncs(binary: &Path, delay: Duration) -> Vec<OsString> {
+    let (calls, delay) = ("fsync,fdatasync", delay.as_micros());
+    let options = format!(
+        "-D -f --seccomp-bpf -o /dev/null -e trace={calls} -e inject={calls}:delay_exit={delay}"
+    );
+    options.split(' ').map(OsString::from).chain([binary.into()]).collect()
 }
 
 /// A port that was free a moment ago.

@@ -5,11 +5,13 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::Result;
 use crate::conn::Target;
+use crate::shapes::setup::Setup;
 
 /// How a server is configured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +43,7 @@ pub enum Settings {
         sync_interval: &'static str,
         upstream: &'static [usize],
     },
+    Shape(Setup),
 }
 
 /// Where a server listens.
@@ -48,6 +51,8 @@ pub struct Ports {
     pub clients: SocketAddr,
     /// For routes, leaf nodes, WebSocket or MQTT.
     pub other: SocketAddr,
+    /// For leaf nodes or MQTT, where routes may take the other port.
+    pub edge: SocketAddr,
 }
 
 /// The name of the first server of a cluster, to which the clients connect.
@@ -59,6 +64,7 @@ impl Settings {
         match self {
             Settings::Route | Settings::Leaf => 2,
             Settings::Cluster { .. } => 3,
+            Settings::Shape(setup) => setup.nodes,
             _ => 1,
         }
     }
@@ -67,11 +73,20 @@ impl Settings {
         matches!(self, Settings::Cluster { upstream, .. } if upstream.contains(&node))
     }
 
+    /// How much longer than the disk needs each sync takes.
+    pub fn sync_delay(self) -> Option<Duration> {
+        match self {
+            Settings::Shape(setup) => setup.sync_delay(),
+            _ => None,
+        }
+    }
+
     /// Where subscribers connect, given the last server's target and the first one's ports.
     pub fn far(self, last: &Target, ports: &Ports) -> Target {
         match self {
             Settings::Imports => Target { login: Some(login(2)), ..last.clone() },
             Settings::Mqtt | Settings::MqttDefaults => Target::plain(ports.other),
+            Settings::Shape(_) => Target::plain(ports.edge),
             _ => last.clone(),
         }
     }
@@ -123,6 +138,7 @@ impl Settings {
             Settings::Cluster { sync_interval, .. } => {
                 cluster(ports, node) + &jetstream(folder, sync_interval)
             }
+            Settings::Shape(setup) => setup.text(folder, ports, node, target)?,
         };
         let path = folder.join("server.conf");
         fs::write(&path, text).map_err(|e| e.to_string())?;
@@ -144,7 +160,7 @@ const IMPORTS: &str = "accounts {
 }
 ";
 
-fn cluster(ports: &[Ports], node: usize) -> String {
+pub fn cluster(ports: &[Ports], node: usize) -> String {
     let routes: Vec<String> = ports.iter().map(|p| format!("'nats://{}'", p.other)).collect();
     let (listen, routes) = (ports[node].other, routes.join(", "));
     format!("server_name: n{node}\ncluster {{ name: C, listen: '{listen}', routes: [{routes}] }}\n")
@@ -193,14 +209,18 @@ fn users() -> String {
 }
 
 fn jetstream(folder: &Path, sync_interval: &str) -> String {
+    jetstream_with(folder, &format!("sync_interval: {sync_interval}"))
+}
+
+pub fn jetstream_with(folder: &Path, option: &str) -> String {
     let store = folder.join("store");
     let limits = "limits { default_max_consumers: -1 }";
-    format!("jetstream {{ store_dir: {store:?}, sync_interval: {sync_interval}, {limits} }}\n")
+    format!("jetstream {{ store_dir: {store:?}, {option}, {limits} }}\n")
 }
 
 /// A certificate of our own for 127.0.0.1, the configuration that serves it and a client that
 /// trusts it.
-fn tls(folder: &Path) -> Result<(String, Arc<ClientConfig>)> {
+pub fn tls(folder: &Path) -> Result<(String, Arc<ClientConfig>)> {
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])
         .map_err(|e| format!("making a certificate: {e}"))?;
     let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));

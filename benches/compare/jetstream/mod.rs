@@ -1,11 +1,11 @@
 //! The loads on JetStream, with streams in files.
 
-mod api;
+pub mod api;
 pub mod cluster;
 mod consumer;
 mod idle;
 mod messages;
-mod requester;
+pub mod requester;
 mod restart;
 mod stream;
 

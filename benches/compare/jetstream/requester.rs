@@ -177,7 +177,7 @@ impl Requester {
 }
 
 /// The sequence number that an acknowledgement states.
-fn acknowledged(payload: &[u8]) -> Result<u64> {
+pub fn acknowledged(payload: &[u8]) -> Result<u64> {
     match last_number(payload.strip_suffix(b"}").unwrap_or_default()) {
         (sequence, before) if sequence > 0 && before.ends_with(b"\"seq\":") => Ok(sequence as u64),
         _ => Err(format!("not acknowledged: {}", payload.escape_ascii())),

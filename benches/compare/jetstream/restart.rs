@@ -10,7 +10,7 @@ use super::requester::fill;
 use super::stream::{LOAD, Stream};
 use crate::Result;
 use crate::args::Args;
-use crate::measure::{Account, Memory, SETTLE};
+use crate::measure::{self, SETTLE};
 use crate::sample::Sample;
 use crate::server::Server;
 
@@ -33,17 +33,8 @@ pub fn run(args: &Args, server: &mut Server, rows: [&'static str; 2]) -> Result<
         {
             sleep(Duration::from_millis(2));
         }
-        let seconds = begun.elapsed().as_secs_f64();
-        let cpu = Account::read(&server.pids())?.since(&Account::zero());
+        samples.push(measure::start(&server.pids(), row, args.messages, begun)?);
         stream.verify(&mut api, args.messages).map_err(|why| format!("{row}: {why}"))?;
-        samples.push(Sample {
-            row,
-            messages: args.messages as f64,
-            seconds,
-            cpu,
-            rss_peak_bytes: Memory::read(&server.pids())?.peak,
-            ..Sample::default()
-        });
     }
     Ok(samples)
 }

@@ -71,7 +71,7 @@ pub fn exchange(conn: &mut Conn, bytes: &[u8], due: &[u8]) -> Result<()> {
     if answer == due { Ok(()) } else { Err(format!("the server answers {answer:?}")) }
 }
 
-fn read(conn: &mut Conn, count: usize) -> Result<Vec<u8>> {
+pub fn read(conn: &mut Conn, count: usize) -> Result<Vec<u8>> {
     let mut bytes = vec![0; count];
     conn.read_exact(&mut bytes).map_err(|e| format!("awaiting the server: {e}"))?;
     Ok(bytes)

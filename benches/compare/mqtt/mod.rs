@@ -6,7 +6,7 @@
 //! idle.rs     a crowd that connects, subscribes and waits
 //! ```
 
-mod client;
+pub mod client;
 mod flow;
 mod idle;
 

@@ -1,0 +1,89 @@
+//! The configuration of a shape's servers: JetStream, a system account, and one feature.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::operator;
+use crate::Result;
+use crate::conn::Target;
+use crate::settings::{self, Ports};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Feature {
+    None,
+    /// Three servers, whatever the command line says.
+    Cluster,
+    Encryption,
+    /// Every sync takes 5 ms longer.
+    SlowDisk,
+    /// The same, with a sync before every acknowledgement.
+    SlowDiskAlways,
+    /// As many JWT accounts as the size says.
+    Operator,
+    Tls,
+    LeafNodes,
+    Mqtt,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Setup {
+    pub nodes: usize,
+    pub feature: Feature,
+    pub size: u64,
+}
+
+/// Clients without a login remain in the global account.
+const SYSTEM: &str = "accounts { '$SYS' { users: [{ user: system, password: system }] } }\n";
+
+impl Setup {
+    pub fn sync_delay(self) -> Option<Duration> {
+        matches!(self.feature, Feature::SlowDisk | Feature::SlowDiskAlways)
+            .then_some(Duration::from_millis(5))
+    }
+
+    /// The configuration of server number `node`; tells `target` how to log in.
+    pub fn text(
+        self,
+        folder: &Path,
+        ports: &[Ports],
+        node: usize,
+        target: &mut Target,
+    ) -> Result<String> {
+        let mut text = match self.nodes {
+            1 => format!("server_name: {}\n", settings::FIRST),
+            _ => settings::cluster(ports, node),
+        };
+        let option = match self.feature {
+            Feature::Encryption => "key: 'a key for measurements'",
+            Feature::SlowDiskAlways => "sync_interval: always",
+            _ => "enabled: true",
+        };
+        text += &settings::jetstream_with(folder, option);
+        let edge = ports[node].edge;
+        match self.feature {
+            Feature::Operator => {
+                target.jwt = Some(operator::user(0));
+                return Ok(text + &operator::configure(folder, self.size)?);
+            }
+            Feature::Tls => {
+                let (block, client) = settings::tls(folder)?;
+                target.tls = Some(client);
+                text += &block;
+            }
+            Feature::LeafNodes => {
+                text += &format!("leafnodes {{ listen: '{edge}', compression: off }}\n")
+            }
+            Feature::Mqtt => text += &format!("mqtt {{ listen: '{edge}' }}\n"),
+            _ => {}
+        }
+        Ok(text + SYSTEM)
+    }
+}
+
+/// The same server, for a user of the system account.
+pub fn system(target: &Target) -> Target {
+    match target.jwt {
+        Some(_) => Target { jwt: Some(operator::user(operator::SYSTEM)), ..target.clone() },
+        None => Target { login: Some(("system".into(), "system".into())), ..target.clone() },
+    }
+}
