@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! mod.rs       finds and verifies accounts; follows the configuration
+//! loaded.rs    the loaded accounts and their indexes
 //! updates.rs   applies new JWTs, deletions and expiries
 //! resolver/    where account JWTs come from: memory, a web server, a directory
 //! login.rs     authenticates user JWTs
@@ -15,6 +16,7 @@
 //! `accounts.go`, `jwt.go`, `dirstore.go`.
 
 mod callout;
+mod loaded;
 mod login;
 mod options;
 mod requests;
@@ -39,9 +41,10 @@ use crate::config::accounts::AccountOptions;
 use crate::config::options::Options;
 use crate::logging::Logger;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use loaded::Loaded;
 use resolver::directory::{Directory, StoreError};
 use resolver::{FetchError, Resolver};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -208,7 +211,7 @@ pub struct Operator {
     resolver: ArcSwapOption<Resolver>,
     /// Restarts the timers of the resolver when a reload has replaced it.
     resolver_replaced: Notify,
-    accounts: Mutex<BTreeMap<String, Arc<Known>>>,
+    accounts: Mutex<Loaded>,
     /// Accounts that could not be loaded because their latest trusted JWT had expired.
     lapsed: Mutex<BTreeSet<String>>,
     /// Limits how many accounts are fetched at once.
@@ -251,7 +254,7 @@ impl Operator {
             pinned_fails: AtomicU64::new(0),
             resolver: ArcSwapOption::new(resolver.map(Arc::new)),
             resolver_replaced: Notify::new(),
-            accounts: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
+            accounts: Mutex::new(Rank::AccountRegistry, Loaded::default()),
             lapsed: Mutex::new(Rank::Leaf, BTreeSet::new()),
             fetches: Lane::new(RESOLVER_FETCHES_MAX),
             retrying: Mutex::new(Rank::Leaf, BTreeSet::new()),
@@ -292,7 +295,7 @@ impl Operator {
 
     /// The account of that name, if it is loaded.
     pub fn known(&self, name: &str) -> Option<Arc<Known>> {
-        self.accounts.lock().get(name).cloned()
+        self.accounts.lock().by_name().get(name).cloned()
     }
 
     /// Whether the account has expired, after it was loaded or before.
@@ -474,7 +477,7 @@ impl Operator {
         self.resolver_replaced.notify_one();
         self.subscribe_requests();
         let Some(directory) = self.directory() else { return };
-        let accounts = self.accounts.lock().clone();
+        let accounts = self.accounts.lock().by_name().clone();
         for (name, known) in accounts {
             let Ok(jwt) = directory.load(self.env(), &name) else { continue };
             if self.verify(&name, &jwt).is_ok_and(|new| new.issued_at > known.claims.issued_at) {
@@ -491,7 +494,7 @@ impl Operator {
             Ok(changed) => changed,
             Err(e) => return self.log().error(format_args!("{e}")),
         };
-        let names: Vec<String> = self.accounts.lock().keys().cloned().collect();
+        let names: Vec<String> = self.accounts.lock().by_name().keys().cloned().collect();
         let is_memory = resolver.is_memory();
         for name in names.iter().filter(|name| is_memory || changed_names.contains(*name)) {
             let taken = match resolver.fetch(self.env(), name).await {

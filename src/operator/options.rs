@@ -21,7 +21,7 @@ use std::time::Duration;
 impl Operator {
     /// The options of all accounts.
     pub fn all_options(&self) -> Vec<AccountOptions> {
-        let all = self.accounts.lock().keys().cloned().collect();
+        let all = self.accounts.lock().by_name().keys().cloned().collect();
         self.account_options(all)
     }
 

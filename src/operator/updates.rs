@@ -100,7 +100,7 @@ impl Operator {
             permission_tokens,
             data_warning: Once::new(),
         });
-        let before = self.accounts.lock().insert(name, known.clone());
+        let before = read(jwt, || self.accounts.lock().insert(name, known.clone()));
         drop(before);
         known
     }
@@ -152,20 +152,13 @@ impl Operator {
         self.changed.notify_one();
         let Some(host) = self.host.get().and_then(Weak::upgrade) else { return };
         let accounts = long_step::run(|| {
-            changed.extend(self.importers_of(&changed));
-            let mut names = self.importers_of(&changed);
+            changed.extend(self.accounts.lock().importers_of(&changed));
+            let mut names = self.accounts.lock().importers_of(&changed);
             names.extend(changed.iter().cloned());
             self.account_options(names)
         });
         host.accounts_changed(accounts, changed).await;
         self.unapplied.lock().clear();
-    }
-
-    /// The accounts whose claims import from one of these.
-    fn importers_of(&self, exporters: &BTreeSet<String>) -> BTreeSet<String> {
-        let accounts = self.accounts.lock();
-        let imports = |known: &&Arc<Known>| known.exporters().any(|name| exporters.contains(name));
-        accounts.values().filter(imports).map(|known| known.claims.subject.clone()).collect()
     }
 
     /// Whether the JWT of this account was deleted.
@@ -208,7 +201,7 @@ impl Operator {
     pub async fn run_expiries(&self) {
         let mut after = self.now_s();
         loop {
-            let next = self.next_expiry(after);
+            let next = self.accounts.lock().next_expiry(after);
             let waiting = async {
                 let Some(at) = next else { return std::future::pending().await };
                 let left = at.saturating_mul(1_000_000_000) - self.env().clock().wall_ns();
@@ -225,18 +218,9 @@ impl Operator {
             // slow reapplication would put off the expiries of the others more and more.
             let due = at..=self.now_s().max(at);
             after = *due.end();
-            let expired = |known: &Arc<Known>| known.expiries().any(|expiry| due.contains(&expiry));
-            let accounts: Vec<_> = self.accounts.lock().values().cloned().collect();
-            let changed = accounts.iter().filter(|known| expired(known));
-            let changed = changed.map(|known| known.claims.subject.clone()).collect();
+            let changed = self.accounts.lock().expiring(&due);
             let _one_at_a_time = self.changing.lock().await;
             self.tell(changed).await;
         }
-    }
-
-    /// The first Unix second after `after` at which an account or an activation expires.
-    fn next_expiry(&self, after: i64) -> Option<i64> {
-        let accounts = self.accounts.lock();
-        accounts.values().flat_map(|known| known.expiries()).filter(|at| *at > after).min()
     }
 }

@@ -11,6 +11,7 @@ use crate::config::options::Options;
 use crate::wire::subject;
 use crate::wire::transform::{Transform, TransformError};
 use hashbrown::HashMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Validated accounts: applying them cannot fail.
@@ -65,8 +66,8 @@ impl Server {
             self.0.ctx.accounts.get_or_create(&account).set_mappings(mappings);
         }
         long_step::run(|| match &self.0.ctx.operator {
-            Some(operator) => self.configure_accounts(&operator.all_options(), |_| true),
-            None => self.configure_accounts(&options.accounts, |_| true),
+            Some(operator) => self.configure_accounts(&operator.all_options(), None),
+            None => self.configure_accounts(&options.accounts, None),
         });
     }
 
@@ -88,18 +89,23 @@ impl Server {
         Some((subjects.iter().map(import).collect(), system.clone()))
     }
 
-    /// Applies the limits, exports and imports of the accounts that `concerned` selects. Skips
+    /// Applies the limits, exports and imports of all accounts, or `only` of some. Skips
     /// imports that no export allows.
     pub(super) fn configure_accounts(
         &self,
         configured: &[AccountOptions],
-        concerned: impl Fn(&str) -> bool,
+        only: Option<&BTreeSet<String>>,
     ) {
         let (accounts, hub, log) = (&self.0.ctx.accounts, &self.0.ctx.hub, &self.0.log);
         let api = self.jetstream_api();
         let by_name: HashMap<&str, &AccountOptions> =
             configured.iter().map(|account| (account.name.as_str(), account)).collect();
-        for account in accounts.all().iter().filter(|account| concerned(&account.name)) {
+        let concerned = |name: &str| only.is_none_or(|names| names.contains(name));
+        let selected = match only {
+            Some(names) => names.iter().filter_map(|name| accounts.get(name)).collect(),
+            None => accounts.all(),
+        };
+        for account in selected {
             let options = by_name.get(account.name.as_str());
             account.set_exports(options.map_or(&[], |options| &options.exports));
             account.set_limits(options.map(|options| limits(options)).unwrap_or_default());

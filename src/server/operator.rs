@@ -116,7 +116,7 @@ impl Server {
                 Err(e) => report(e.to_string()),
             }
         }
-        self.configure_accounts(accounts, |name| changed.contains(name));
+        self.configure_accounts(accounts, Some(changed));
         if let Some(system) = self.0.system.get() {
             let known = changed.iter().filter_map(|name| ctx.accounts.get(name));
             known.for_each(|account| system.meet(&account));

@@ -19,7 +19,9 @@ pub use account::Account;
 pub use activation::Activation;
 pub use issues::Issues;
 pub use operator::Operator;
-pub use token::{Body, Claims, ClaimsError, decode, decode_deletion, document, in_file};
+pub use token::{
+    Body, Claims, ClaimsError, decode, decode_deletion, document, in_file, names_expiry,
+};
 pub use user::User;
 
 #[cfg(test)]

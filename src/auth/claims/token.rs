@@ -270,6 +270,11 @@ fn role(kind: Kind) -> &'static str {
     }
 }
 
+/// Whether a token names an expiry, unverified.
+pub fn names_expiry(token: &str) -> bool {
+    Parts::split(token).and_then(|parts| parts.claims(())).is_ok_and(|claims| claims.expires > 0)
+}
+
 /// A token's raw JSON payload, unverified.
 pub fn document(token: &str) -> Option<String> {
     String::from_utf8(decode_base64url(token.split('.').nth(1)?)?).ok()

@@ -159,9 +159,10 @@ impl Directory {
         index.uses += 1;
         let expires_ns = match self.options.ttl {
             Some(ttl) if !ttl.is_zero() => Some(after(env, ttl)),
+            // Most accounts never expire, and a start would check the signatures of all.
+            _ if !claims::names_expiry(jwt) => None,
             _ => claims::decode::<Account>(jwt)
                 .ok()
-                .filter(|claims| claims.expires > 0)
                 .map(|claims| claims.expires.saturating_mul(1_000_000_000)),
         };
         let hash = Sha256::digest(jwt.as_bytes()).into();
