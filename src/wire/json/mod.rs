@@ -301,10 +301,10 @@ impl<'a> Scanner<'a> {
     fn string(&mut self) -> Result<(), SyntaxError> {
         self.at += 1;
         loop {
+            self.at += plain_len(self.bytes.get(self.at..).unwrap_or_default());
             match self.bytes.get(self.at) {
                 Some(b'"') => break,
                 Some(b'\\') => self.escape()?,
-                Some(0x20..) => {}
                 _ => return self.wrong("in string"),
             }
             self.at += 1;
@@ -372,6 +372,17 @@ impl<'a> Scanner<'a> {
         }
         Ok(())
     }
+}
+
+/// How many bytes at the start stand for themselves in a string.
+fn plain_len(bytes: &[u8]) -> usize {
+    const CHUNK: usize = 16;
+    let is_plain = |byte: &u8| (*byte >= 0x20) & (*byte != b'"') & (*byte != b'\\');
+    // Without an early exit, the compiler checks a whole chunk at once.
+    let are_plain =
+        |chunk: &&[u8; CHUNK]| chunk.iter().fold(true, |all, byte| all & is_plain(byte));
+    let len = CHUNK * bytes.as_chunks().0.iter().take_while(are_plain).count();
+    len + bytes[len..].iter().take_while(|byte| is_plain(byte)).count()
 }
 
 #[cfg(test)]
