@@ -157,12 +157,6 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
     }
 }
 
-/// Writes a state. Blocks.
-pub(super) fn write(kept: &mut FileConsumerStore, state: &ConsumerState) -> Result<(), StoreError> {
-    kept.change(&mut |core| core.force_update(state))?;
-    kept.flush()
-}
-
 /// Removes the files. Blocks.
 pub(super) fn delete(kept: &mut FileConsumerStore) -> Result<(), StoreError> {
     kept.delete()
@@ -174,7 +168,7 @@ impl Consumer {
         match &mut *self.kept.lock() {
             Some(kept) => {
                 self.state.lock().core.forget_saved();
-                write(kept, &self.snapshot())
+                kept.save(&self.snapshot())
             }
             None => Ok(()),
         }
@@ -240,7 +234,7 @@ impl Consumer {
                 (state.core.take_unsaved(now, wall_ns), is_due, confirm, unsent)
             };
             let written = match (&mut *kept, unsaved) {
-                (Some(kept), Unsaved::All(state)) => write(kept, &state),
+                (Some(kept), Unsaved::All(state)) => kept.save(&state),
                 (Some(kept), Unsaved::Changes(changes)) if is_due => kept.settle(&changes),
                 (Some(kept), Unsaved::Changes(changes)) => kept.append(&changes),
                 // The consumer was deleted.

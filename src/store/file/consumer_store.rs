@@ -177,7 +177,10 @@ impl FileConsumerStore {
         };
         let is_new = store.make_folder()?;
         store.is_unsynced = is_new && defers_sync;
-        let opened = store.load(&stream, info, place.keys);
+        let opened = match is_new {
+            true => store.create(&stream, info, place.keys),
+            false => store.load(&stream, info, place.keys),
+        };
         if opened.is_err() && is_new {
             // Best-effort cleanup; report the original error.
             let _ = store.fs.remove_dir_all(&store.dir);
@@ -229,6 +232,19 @@ impl FileConsumerStore {
             self.write_state(codec::encode)?;
         }
         Ok(())
+    }
+
+    /// Takes a whole state and writes it, unless the state file has it.
+    ///
+    /// # Errors
+    ///
+    /// The system's error, or [`StoreError::Closed`]; or if the state contradicts itself.
+    pub fn save(&mut self, state: &ConsumerState) -> Result<(), StoreError> {
+        // An earlier process may not have synced the file.
+        if self.durable || !self.has_file || self.core()?.state() != state {
+            self.change(&mut |core| core.force_update(state))?;
+        }
+        self.flush()
     }
 
     /// Applies changes and writes them. Over many calls, the cost is that of the changes alone.
@@ -341,6 +357,18 @@ impl FileConsumerStore {
         Ok(true)
     }
 
+    /// Writes the key and the configuration.
+    fn create(
+        &mut self,
+        stream: &str,
+        info: &FileConsumerInfo,
+        keys: Option<&KeyRing>,
+    ) -> Result<(), OpenError> {
+        self.prepare(stream, keys, &self.dir.join(layout::META_KEY))?;
+        let write = if self.is_unsynced { replace::file } else { replace::whole };
+        self.write_meta(info, write).map_err(io_error(&self.dir))
+    }
+
     /// Reads existing files and writes missing ones.
     fn load(
         &mut self,
@@ -355,9 +383,7 @@ impl FileConsumerStore {
             .map_err(io_error(&self.dir))?;
         let name = self.name.clone();
         if !replace::is_there(&*self.fs, &meta).map_err(io_error(&meta))? {
-            self.prepare(stream, keys, &key_path)?;
-            let write = if self.is_unsynced { replace::file } else { replace::whole };
-            self.write_meta(info, write).map_err(io_error(&self.dir))?;
+            self.create(stream, info, keys)?;
         }
         let asset = layout::consumer_asset(stream, &name);
         let found = files::meta(&*self.fs, &self.dir, &asset, &self.hashed, keys);
@@ -370,10 +396,11 @@ impl FileConsumerStore {
             self.write_sum(&raw).map_err(io_error(&sum))?;
         }
         let (fs, entropy) = (&*self.fs, &mut *self.entropy);
-        let converted = Converter { fs, keys, entropy }.consumer(&self.dir, stream, &name)?;
-        self.key = match converted.assets {
-            0 => found.key,
-            _ => files::asset_key(fs, &key_path, &asset, keys).map_err(ConsumerError::File)?,
+        let is_converted = keys.is_some()
+            && Converter { fs, keys, entropy }.consumer(&self.dir, stream, &name)?.assets > 0;
+        self.key = match is_converted {
+            false => found.key,
+            true => files::asset_key(fs, &key_path, &asset, keys).map_err(ConsumerError::File)?,
         };
         self.load_state(&state, &info.config)
     }

@@ -140,6 +140,21 @@ fn what_did_not_change_is_not_written() {
 }
 
 #[test]
+fn a_whole_state_is_written_unless_the_file_has_it() {
+    let (fs, mut state) = (disk(), ConsumerState::default());
+    let writes = |state: &ConsumerState, durable| {
+        let mut store = open_as(&fs, None, durable).unwrap();
+        let before = fs.operations();
+        store.save(state).unwrap();
+        fs.operations() > before
+    };
+    assert!(writes(&state, false) && !writes(&state, false));
+    state.delivered = SequencePair { consumer_seq: 1, stream_seq: 7 };
+    assert!(writes(&state, false) && !writes(&state, false));
+    assert!(writes(&state, true));
+}
+
+#[test]
 fn a_refused_acknowledgement_may_change_the_state() {
     let fs = disk();
     let mut store = open(&fs, None).unwrap();
