@@ -169,6 +169,16 @@ pub trait Fs: Send + Sync + Debug {
     /// new one; once this has returned, only the new one. Only a crash leaves the temporary file
     /// `<name>.tmp` behind.
     fn replace(&self, path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+        self.replace_with(path, mode, &|file| file.write_at(content, 0))
+    }
+
+    /// Like [`Fs::replace`], with the content that `fill` writes.
+    fn replace_with(
+        &self,
+        path: &Path,
+        mode: u32,
+        fill: &dyn Fn(&dyn File) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut aside = path.as_os_str().to_owned();
         aside.push(".tmp");
         let aside = Path::new(&aside);
@@ -176,7 +186,7 @@ pub trait Fs: Send + Sync + Debug {
             let open =
                 OpenMode { write: true, create: true, truncate: true, mode, ..Default::default() };
             let file = self.open(aside, open)?;
-            file.write_at(content, 0)?;
+            fill(&*file)?;
             file.sync_all()?;
             self.rename(aside, path)
         })();

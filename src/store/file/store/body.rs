@@ -173,6 +173,19 @@ impl Body {
         Ok(())
     }
 
+    /// Durably replaces the record at `at` with one of the same length. Flush first.
+    pub fn patch(&mut self, disk: &mut Disk, at: u64, record: Vec<u8>) -> io::Result<()> {
+        if self.packed {
+            let mut records = self.read_all(disk)?;
+            let old = records.get_mut(at as usize..at as usize + record.len());
+            old.ok_or(io::ErrorKind::UnexpectedEof)?.copy_from_slice(&record);
+            return self.replace(disk, records, true);
+        }
+        disk.patch_block(self.index, self.file(disk)?, at, record)?;
+        *self = Self { open: self.open, ..Self::new(self.index, self.written, false) };
+        Ok(())
+    }
+
     /// The hash of the last written record.
     pub fn last_hash(&mut self, disk: &Disk) -> io::Result<[u8; HASH_LEN]> {
         let mut hash = [0; HASH_LEN];

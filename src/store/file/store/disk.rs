@@ -8,11 +8,14 @@ use super::window::Window;
 use crate::base::Env;
 use crate::base::fs::{File, OpenMode};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Permissions of files.
 pub(super) const FILE_MODE: u32 = 0o600;
+/// Files are copied in pieces of this size, which stay in the processor's cache.
+const COPY_LEN: u64 = 128 * 1024;
 
 /// The location of a stream's blocks, and a read-ahead buffer for one of them.
 pub(super) struct Disk {
@@ -136,6 +139,27 @@ impl Disk {
         self.env.fs().replace(&self.block_path(index), &content, FILE_MODE)
     }
 
+    /// Durably replaces a block's file with a copy that has `patch` at offset `at`.
+    pub fn patch_block(
+        &mut self,
+        index: u32,
+        old: &BlockFile,
+        at: u64,
+        mut patch: Vec<u8>,
+    ) -> io::Result<()> {
+        if let Some(key) = &old.key {
+            key.apply(at, &mut patch);
+        }
+        self.window.forget(index);
+        let (end, len) = (at + patch.len() as u64, old.file.len()?);
+        self.env.fs().replace_with(&self.block_path(index), FILE_MODE, &|new| {
+            // The old bytes never reach the new file, which a crash may leave behind.
+            copy(&*old.file, new, 0..at)?;
+            new.write_at(&patch, at)?;
+            copy(&*old.file, new, end..len)
+        })
+    }
+
     /// Removes a block's files. This is durable after the directory was synced.
     pub fn remove_block(&mut self, index: u32) -> io::Result<()> {
         self.window.forget(index);
@@ -167,6 +191,21 @@ impl Disk {
         key.apply(at, &mut self.scratch);
         file.file.write_at(&self.scratch, at)
     }
+}
+
+/// Copies a part of a file to the same place in another one.
+fn copy(from: &dyn File, to: &dyn File, mut part: Range<u64>) -> io::Result<()> {
+    let mut buffer = vec![0; COPY_LEN as usize];
+    while !part.is_empty() {
+        let len = (COPY_LEN - part.start % COPY_LEN).min(part.end - part.start);
+        let piece = &mut buffer[..len as usize];
+        if from.read_at(piece, part.start)? < piece.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        to.write_at(piece, part.start)?;
+        part.start += len;
+    }
+    Ok(())
 }
 
 /// Ignores the error if there was nothing to remove.

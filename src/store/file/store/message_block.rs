@@ -361,15 +361,15 @@ impl MessageBlock {
     /// Overwrites the record of message `seq` with random bytes and rewrites the file.
     pub fn erase(&mut self, disk: &mut Disk, seq: u64) -> Result<(), StoreError> {
         let at = self.place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
-        let mut records = self.records(disk)?;
-        let record = usize::try_from(at).ok().and_then(|at| records.get_mut(at..));
-        let record = record.ok_or(StoreError::BadMessage(seq))?;
+        self.flush(disk)?;
+        let record = self.body.read(disk, at, Part::Whole)?;
         let len = Header::decode(record).map_err(|_| StoreError::BadMessage(seq))?.len;
-        let record = record.get_mut(..len).ok_or(StoreError::BadMessage(seq))?;
+        let mut record = record.get(..len).ok_or(StoreError::BadMessage(seq))?.to_vec();
         let mut noise = vec![0; len - EMPTY_LEN];
         disk.env.entropy(&mut noise);
-        record::erase(record, &self.hash, seq, &noise);
-        self.replace(disk, records, self.body.packed)?;
+        record::erase(&mut record, &self.hash, seq, &noise);
+        self.body.patch(disk, at, record)?;
+        self.unsynced = false;
         self.places.erase(disk, seq);
         Ok(())
     }
