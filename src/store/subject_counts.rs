@@ -2,7 +2,6 @@
 
 use super::stream::{Filter, StreamStore};
 use crate::base::long_step;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Sorting this many subjects is a long step.
@@ -37,8 +36,8 @@ impl SubjectCounts {
         self.counts.is_empty()
     }
 
-    /// Up to `limit` subjects, after the `offset` lowest ones.
-    pub fn page(self, offset: usize, limit: usize) -> BTreeMap<String, u64> {
+    /// Up to `limit` subjects in order, after the `offset` lowest ones.
+    pub fn page(self, offset: usize, limit: usize) -> Vec<(String, u64)> {
         let Self { names, mut counts } = self;
         let name = |(at, _): &(Range<usize>, u64)| &names[at.clone()];
         long_step::run_if(counts.len() >= LONG_SORT, || {
@@ -51,7 +50,6 @@ impl SubjectCounts {
                 counts.select_nth_unstable_by_key(offset, name);
             }
             let page = counts.get_mut(offset..).unwrap_or_default();
-            // The map would sort the page too, but follow a pointer for each name.
             page.sort_unstable_by_key(name);
             page.iter()
                 .map(|one| (String::from_utf8_lossy(name(one)).into_owned(), one.1))
@@ -80,7 +78,7 @@ mod tests {
         }
         let all = store.subjects_totals(Filter::All);
         for offset in [0, 1, 2500, 4900, 4950, 5000, usize::MAX] {
-            let mut page = BTreeMap::new();
+            let mut page = Vec::new();
             let counted = allocation_counter::measure(|| {
                 page = SubjectCounts::of(&store, Filter::All).page(offset, 100);
             });

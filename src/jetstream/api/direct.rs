@@ -69,7 +69,9 @@ fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
     let name = std::str::from_utf8(name).ok()?;
     let own = account.stream(name).ok().filter(|stream| stream.config().allow_direct);
     own.or_else(|| {
-        account.streams().into_iter().find(|stream| {
+        let catalog = account.catalog();
+        let mut mirrors = catalog.mirrors_of(name).filter_map(|name| account.stream(name).ok());
+        mirrors.find(|stream| {
             let config = stream.config();
             stream.has_caught_up()
                 && config.mirror_direct

@@ -9,6 +9,7 @@ use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::info::{Alternate, ClusterInfo};
 use crate::jetstream::plan::bounds;
+use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::stream::StreamInfo;
 use crate::model::StreamConfig;
 use crate::store::stream::Filter;
@@ -129,16 +130,12 @@ impl Missing {
     }
 }
 
-/// All streams of an account, by name.
-fn streams(call: &Call<'_>) -> Result<Vec<Arc<StreamConfig>>, ApiError> {
+/// All streams of an account.
+fn streams(call: &Call<'_>) -> Result<Arc<Catalog>, ApiError> {
     if let Mode::Clustered(cluster) = &call.mode {
         return cluster.meta.read_proposed_table(|table| table.configs(&call.account.account.name));
     }
-    let running = call.account.streams().into_iter().map(|stream| stream.config());
-    let offline = call.account.offline().into_iter().map(|offline| offline.config);
-    let mut streams: Vec<_> = running.chain(offline).collect();
-    streams.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(streams)
+    Ok(call.account.catalog())
 }
 
 /// A page of the streams whose subjects overlap the request's filter.
@@ -146,14 +143,17 @@ fn page_of_streams(
     call: &Call<'_>,
     limit: usize,
 ) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
-    let mut streams = streams(call)?;
+    let catalog = streams(call)?;
     let request: StreamNamesRequest = call.optional_body()?;
     bounds::check_filters([&request.subject])?;
     let filter = request.subject.as_bytes();
-    if !filter.is_empty() {
+    let streams = if filter.is_empty() {
+        catalog.iter().cloned().collect()
+    } else {
         let collides = |own: &String| subject::collide(own.as_bytes(), filter);
-        streams.retain(|stream| stream.subjects.iter().any(collides));
-    }
+        let candidates = catalog.candidates(std::slice::from_ref(&request.subject));
+        candidates.filter(|stream| stream.subjects.iter().any(collides)).cloned().collect()
+    };
     Ok(Page::of(streams, request.offset, limit))
 }
 
@@ -220,8 +220,8 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
         if !totals.is_empty() {
             let offset = usize::try_from(request.offset).unwrap_or(0);
             page = Page { total: totals.len(), offset, limit: SUBJECTS };
-            let mut subjects = Vec::from_iter(totals.page(offset, SUBJECTS));
-            page.shorten(&mut subjects, |(subject, _)| json::compact(subject).len());
+            let mut subjects = totals.page(offset, SUBJECTS);
+            page.shorten(&mut subjects, |(subject, _)| quoted_len(subject));
             info.state.subjects = BTreeMap::from_iter(subjects);
         }
     }
@@ -232,6 +232,13 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
     let alternates =
         call.account.node().map(|node| node.alternates(&call.requester(), &stream.name));
     Ok(json::compact(&StreamDetails { page, info, alternates: alternates.unwrap_or_default() }))
+}
+
+/// The length of a subject in JSON. Most need no escapes, and so no encoding.
+fn quoted_len(subject: &str) -> usize {
+    let is_plain =
+        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b'$');
+    if subject.bytes().all(is_plain) { subject.len() + 2 } else { json::compact(&subject).len() }
 }
 
 /// A page of the sorted names of a stream's consumers.

@@ -64,7 +64,7 @@ fn recover_stream(js: &Arc<JsAccount>, dir: &Path) -> Result<(), String> {
             "  Recovering {consumers} consumers for stream - '{account} > {name}'"
         ));
     }
-    js.streams.lock().insert(stream.name.clone(), stream.clone());
+    js.insert(&stream);
     stream.start_consumers();
     Ok(())
 }
@@ -87,7 +87,7 @@ pub fn create_stream(
                 clear_damaged_config(js, &name);
             }
             let stream = create(js, *config, Time::from_unix_ns(js.ctx.now_ns()))?;
-            js.streams.lock().insert(name, stream.clone());
+            js.insert(&stream);
             stream.start_consumers();
             js.publish_stream_advisory(&stream.name, Action::Create);
             Ok(stream)

@@ -72,8 +72,7 @@ fn delete_if_there(account: &JsAccount, name: &str) -> Result<(), ApiError> {
 
 /// Stops a stream and leaves its files. Blocks.
 fn close(account: &JsAccount, name: &str) {
-    let running = account.streams.lock().remove(name);
-    if let Some(stream) = running {
+    if let Some(stream) = account.remove(name) {
         stream.stop();
     }
 }
@@ -277,7 +276,7 @@ impl Assets {
                 }
                 let assignment = &assignment.for_follower_of_restore();
                 let stream = self.open_stream(account, assignment, is_new)?;
-                account.streams.lock().insert(name.to_owned(), stream.clone());
+                account.insert(&stream);
                 stream.join(&self.node, assignment, is_new).map_err(errors::stream_create)?;
             }
             // Upstream's meta leader repeats the last request in each step of a migration.

@@ -19,7 +19,6 @@ use crate::store::file::build::Place;
 use crate::store::file::restore::{self, Admission, Limits, RestoreError};
 use crate::store::file::store::OpenError;
 use crate::store::stream::StoreError;
-use std::collections::btree_map::Entry;
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -208,21 +207,13 @@ pub fn restore_stream(
 /// If its name or subjects are taken or its consumers are refused; the restored stream is then deleted.
 fn adopt(account: &JsAccount, stream: &Arc<Stream>) -> Result<(), ApiError> {
     // Other streams may have been created while the archive arrived.
-    let others: Vec<_> = account.streams().iter().map(|other| other.config()).collect();
-    let checked = stream_config::check_overlap(&stream.config(), &others)
+    let checked = stream_config::check_overlap(&stream.config(), &account.catalog())
         .and_then(|()| stream.check_restored_consumers());
     if let Err(error) = checked {
         stream.delete()?;
         return Err(errors::stream_restore(error));
     }
-    let taken = match account.streams.lock().entry(stream.name.clone()) {
-        Entry::Occupied(_) => true,
-        Entry::Vacant(free) => {
-            free.insert(stream.clone());
-            false
-        }
-    };
-    if taken {
+    if !account.insert_new(stream) {
         stream.delete()?;
         return Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED);
     }

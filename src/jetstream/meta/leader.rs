@@ -115,6 +115,8 @@ impl Cluster {
             let mut is_current = false;
             self.decide(|table| {
                 is_current = read(table)? == input;
+                // The change would have to copy what the input shares with the table.
+                drop(input);
                 if is_current { decide(table, checked) } else { Ok(Vec::new()) }
             })?;
             if is_current {

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`assignment`] | stream and consumer assignments, in upstream's JSON |
 //! | [`bounds`] | the sizes of configurations |
+//! | [`catalog`] | the configurations of an account's streams, with indexes |
 //! | [`consumer_config`] | defaults and checks of a consumer's configuration |
 //! | [`desired`] | the target of a move or scaling |
 //! | [`extensions`] | the `ext.` keys in the metadata of streams and consumers |
@@ -25,6 +26,7 @@
 
 pub mod assignment;
 pub mod bounds;
+pub mod catalog;
 pub mod consumer_config;
 pub mod desired;
 pub mod extensions;

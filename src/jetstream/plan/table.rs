@@ -2,11 +2,12 @@
 //! change the table, and a snapshot is the table itself.
 
 use super::assignment::{Assigned, ConsumerAssignment, RaftGroup, StreamAssignment, read_raw};
+use super::catalog::Catalog;
 use super::table_size::{self, TableSize};
 use crate::base::json;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::ApiError;
-use crate::model::{StreamConfig, Time};
+use crate::model::Time;
 use crate::store::s2_stream::Unpacker;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -101,6 +102,7 @@ impl Change {
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     streams: BTreeMap<String, BTreeMap<String, Assigned>>,
+    catalogs: BTreeMap<String, Arc<Catalog>>,
     size: TableSize,
 }
 
@@ -160,9 +162,9 @@ impl Table {
         })
     }
 
-    /// The configurations of an account's streams, by name.
-    pub fn configs(&self, account: &str) -> Vec<Arc<StreamConfig>> {
-        self.of_account(account).map(|one| one.stream.config.clone()).collect()
+    /// The configurations of an account's streams.
+    pub fn configs(&self, account: &str) -> Arc<Catalog> {
+        self.catalogs.get(account).cloned().unwrap_or_default()
     }
 
     /// Checks that the table stays within its limits with `change`.
@@ -247,18 +249,22 @@ impl Table {
                 let streams = self.streams.entry(account.to_owned()).or_default();
                 match streams.get_mut(name) {
                     Some(known) => known.stream = stream.clone(),
-                    None if matches!(change, Change::StreamUpdate(_)) => {}
+                    None if matches!(change, Change::StreamUpdate(_)) => return,
                     None => {
                         let new = Assigned { stream: stream.clone(), consumers: BTreeMap::new() };
                         streams.insert(name.to_owned(), new);
                     }
                 }
+                self.catalog_mut(account).insert(stream.config.clone());
             }
             Change::StreamGone(_) => {
                 if let Some(streams) = self.streams.get_mut(account) {
                     streams.remove(name);
                     if streams.is_empty() {
                         self.streams.remove(account);
+                        self.catalogs.remove(account);
+                    } else {
+                        self.catalog_mut(account).remove(name);
                     }
                 }
             }
@@ -279,6 +285,10 @@ impl Table {
                 }
             }
         }
+    }
+
+    fn catalog_mut(&mut self, account: &str) -> &mut Catalog {
+        Arc::make_mut(self.catalogs.entry(account.to_owned()).or_default())
     }
 
     fn stream_mut(&mut self, account: &str, stream: &str) -> Option<&mut Assigned> {
@@ -345,6 +355,7 @@ impl Table {
             let (account, one) = (stream.account().to_owned(), Assigned { stream, consumers });
             table.size.add(&account, table_size::of_assigned(&one));
             table.size.add_tokens(&account, table_size::filter_tokens(one.consumers.values()));
+            table.catalog_mut(&account).insert(one.stream.config.clone());
             table.streams.entry(account).or_default().insert(name.clone(), one);
         }
         Ok(table)
@@ -354,7 +365,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ConsumerConfig;
+    use crate::model::{ConsumerConfig, StreamConfig};
 
     fn group(name: &str) -> RaftGroup {
         RaftGroup { name: name.to_owned(), ..RaftGroup::default() }
@@ -385,11 +396,12 @@ mod tests {
         assert_eq!(read.counts(), (1, 1));
         assert_eq!(read.encode(), table.encode());
         assert_eq!(read.consumer("A", "S", "D").unwrap().config.durable_name, "D");
+        assert!(read.configs("A").get("S").is_some() && read.catalogs == table.catalogs);
         assert_eq!(read.size, table.size);
         assert_ne!(table.size, TableSize::default());
         table.apply(&Change::StreamGone(Arc::new(stream)));
         assert_eq!(table.size, TableSize::default());
-        assert!(table.encode().is_empty());
+        assert!(table.encode().is_empty() && table.catalogs.is_empty());
         assert!(Change::decode(b"").is_err() && Change::decode(b"\x63{}").is_err());
         assert!(Table::decode(b"damaged").is_err());
     }

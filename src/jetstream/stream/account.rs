@@ -9,6 +9,7 @@ use crate::jetstream::common::account::AccountContext;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::group::Node;
+use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::plan::offline::Offline;
 use crate::store::file::layout;
 use std::collections::BTreeMap;
@@ -23,9 +24,11 @@ pub struct JsAccount {
     node: Weak<Node>,
     /// Restores and snapshots that are under way.
     pub transfers: Transfers,
-    pub(in crate::jetstream) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
+    streams: Mutex<BTreeMap<String, Arc<Stream>>>,
     /// Each with the bytes that it counts as.
     pub(super) offline: Mutex<BTreeMap<String, (Offline, i64)>>,
+    /// The configurations of both. It changes under the lock of `streams`.
+    catalog: Mutex<Arc<Catalog>>,
 }
 
 impl Deref for JsAccount {
@@ -45,6 +48,7 @@ impl JsAccount {
             transfers: Transfers::default(),
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            catalog: Mutex::new(Rank::Leaf, Arc::default()),
         })
     }
 
@@ -68,6 +72,7 @@ impl JsAccount {
             sub.close();
         }
         let streams = std::mem::take(&mut *self.streams.lock());
+        streams.keys().for_each(|name| self.update_catalog(name));
         streams.into_values().for_each(|stream| stream.stop());
         let offline: Vec<_> = self.offline.lock().keys().cloned().collect();
         offline.iter().for_each(|name| _ = self.end_offline(name));
@@ -82,6 +87,7 @@ impl JsAccount {
         let bytes = i64::try_from(bytes).unwrap_or(0);
         self.change_usage(&offline.config, bytes);
         let before = self.offline.lock().insert(name.to_owned(), (offline, bytes));
+        self.update_catalog(name);
         if let Some((before, bytes)) = before {
             self.change_usage(&before.config, -bytes);
         }
@@ -90,8 +96,54 @@ impl JsAccount {
     /// Undoes [`JsAccount::set_offline`]; returns whether the stream was offline.
     pub(in crate::jetstream) fn end_offline(&self, name: &str) -> bool {
         let Some((offline, bytes)) = self.offline.lock().remove(name) else { return false };
+        self.update_catalog(name);
         self.change_usage(&offline.config, -bytes);
         true
+    }
+
+    /// Lists a running stream, in the place of any other of its name.
+    pub(in crate::jetstream) fn insert(&self, stream: &Arc<Stream>) {
+        self.change(&stream.name, |all| all.insert(stream.name.clone(), stream.clone()));
+    }
+
+    /// Lists a running stream if its name is free; returns whether it was.
+    pub(in crate::jetstream) fn insert_new(&self, stream: &Arc<Stream>) -> bool {
+        self.change(&stream.name, |all| {
+            Arc::ptr_eq(all.entry(stream.name.clone()).or_insert_with(|| stream.clone()), stream)
+        })
+    }
+
+    /// Takes a running stream off the list.
+    pub(in crate::jetstream) fn remove(&self, name: &str) -> Option<Arc<Stream>> {
+        self.change(name, |all| all.remove(name))
+    }
+
+    /// Gives the catalog the configuration that a stream has now, if any.
+    pub(super) fn update_catalog(&self, name: &str) {
+        self.change(name, |_| ());
+    }
+
+    /// Changes which stream runs under a name, and has the catalog follow.
+    fn change<R>(
+        &self,
+        name: &str,
+        change: impl FnOnce(&mut BTreeMap<String, Arc<Stream>>) -> R,
+    ) -> R {
+        let mut streams = self.streams.lock();
+        let outcome = change(&mut streams);
+        let offline = self.offline.lock().get(name).map(|(offline, _)| offline.config.clone());
+        let mut catalog = self.catalog.lock();
+        match streams.get(name).map(|stream| stream.config()).or(offline) {
+            Some(config) => Arc::make_mut(&mut catalog).insert(config),
+            None => Arc::make_mut(&mut catalog).remove(name),
+        }
+        outcome
+    }
+
+    /// The configurations of all streams, also of those that are offline. A change has to copy them
+    /// while the caller keeps this.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.catalog.lock().clone()
     }
 
     /// The stream of that name.
@@ -119,7 +171,7 @@ impl JsAccount {
                 _ => Ok(()),
             };
         }
-        let stream = self.streams.lock().remove(name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let stream = self.remove(name).ok_or(errors::STREAM_NOT_FOUND)?;
         let leads = stream.leads();
         if leads {
             stream.release_origins();

@@ -3,13 +3,13 @@
 use super::JsAccount;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::stream_config::{self, Setting};
 use crate::jetstream::reservations::Capacities;
 use crate::model::StreamConfig;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
 /// A leading dot marks a stream that a server had begun to create, restore or delete.
 pub(in crate::jetstream) fn is_leftover(dir: &Path) -> bool {
@@ -55,10 +55,7 @@ impl JsAccount {
         pedantic: bool,
         check: impl FnOnce(&Setting<'_>) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
-        let mut streams: Vec<_> = self.streams().iter().map(|stream| stream.config()).collect();
-        streams.extend(self.offline().into_iter().map(|offline| offline.config));
-        streams.sort_by(|a, b| a.name.cmp(&b.name));
-        self.check_among(&streams, pedantic, check)
+        self.check_among(&self.catalog(), pedantic, check)
     }
 
     /// Checks that a new stream also fits into the limits beside those that are being restored.
@@ -66,26 +63,25 @@ impl JsAccount {
         &self,
         new: &StreamConfig,
     ) -> Result<(), ApiError> {
-        let mut streams = self.transfers.restoring();
-        if streams.is_empty() {
+        let restoring = self.transfers.restoring();
+        if restoring.is_empty() {
             return Ok(());
         }
-        streams.extend(self.streams().iter().map(|stream| stream.config()));
-        streams.sort_by(|a, b| a.name.cmp(&b.name));
-        streams.dedup_by(|a, b| a.name == b.name);
+        let running = self.streams().into_iter().map(|stream| stream.config());
+        let streams = running.chain(restoring).collect();
         self.check_among(&streams, false, |setting| {
             stream_config::check_streams(new, setting)?;
             stream_config::check_capacity(new, None, setting)
         })
     }
 
-    /// Like [`JsAccount::check`], against the given streams, sorted by name.
+    /// Like [`JsAccount::check`], against the given streams.
     ///
     /// # Errors
     /// If `check` fails.
     pub(in crate::jetstream) fn check_among<T>(
         &self,
-        streams: &[Arc<StreamConfig>],
+        streams: &Catalog,
         pedantic: bool,
         check: impl FnOnce(&Setting<'_>) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {

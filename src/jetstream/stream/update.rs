@@ -33,6 +33,9 @@ impl Stream {
             state.set_config(new.clone());
             state.take_effects(&mut Effects::default());
         }
+        if let Some(account) = self.account.upgrade() {
+            account.update_catalog(&self.name);
+        }
         self.ctx.reservations.change(Some(&new), Some(&old));
         if self.leads() && !self.group().is_some_and(|group| group.is_draining()) {
             self.log_unusable_extensions();

@@ -6,6 +6,7 @@ use crate::jetstream::api::Call;
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::assignment::StreamAssignment;
+use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::stream_config::{self, Creation, Setting, check_restore};
 use crate::jetstream::plan::table::{Change, Table};
@@ -33,7 +34,7 @@ pub fn propose_create(
     let (account, name, client) = (call.account, config.name.clone(), call.requester());
     let created = cluster.creation_time();
     let read = |table: &Table| Ok(table.configs(&account.account.name));
-    let check = |streams: &Vec<_>| {
+    let check = |streams: &Arc<Catalog>| {
         account.check_among(streams, pedantic, |setting| {
             stream_config::check_create(config.clone(), setting)
         })
@@ -64,7 +65,7 @@ pub fn propose_restore(cluster: &ClusterApi, call: &Call<'_>, config: &StreamCon
     let client = call.requester();
     let (account, created) = (call.account, cluster.creation_time());
     let read = |table: &Table| Ok(table.configs(&account.account.name));
-    let check = |streams: &Vec<_>| {
+    let check = |streams: &Arc<Catalog>| {
         account.check_among(streams, false, |setting| check_restore(config.clone(), setting))
     };
     cluster.meta.check_and_decide(read, check, |table, config| {
@@ -103,7 +104,7 @@ pub fn propose_update(
         });
         Ok((table.configs(&account.account.name), old))
     };
-    let check = |(streams, old): &(Vec<_>, Result<Arc<StreamConfig>, ApiError>)| {
+    let check = |(streams, old): &(Arc<Catalog>, Result<Arc<StreamConfig>, ApiError>)| {
         account.check_among(streams, pedantic, |setting| check(old.clone(), setting))
     };
     cluster.meta.check_and_decide(read, check, |table, new| {

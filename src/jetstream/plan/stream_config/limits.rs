@@ -79,7 +79,10 @@ pub fn check_capacity(
         }
     };
     let others = competing_streams(config, setting).filter(|other| other.storage == config.storage);
-    let reserved = others.fold(0i64, |sum, other| sum.saturating_add(footprint(other)));
+    let reserved = match total {
+        ..0 => 0,
+        _ => others.fold(0i64, |sum, other| sum.saturating_add(footprint(other))),
+    };
     // A new stream without `max_bytes` needs at least one free byte.
     let least = if old.is_none() { 1 } else { 0 };
     let more = config.max_bytes.max(0) - old.map_or(0, |old| old.max_bytes.max(0));
@@ -161,9 +164,11 @@ pub fn check_consumer_tiers<'a>(
 /// If the account has reached its limit of streams.
 pub fn check_streams(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     let account = setting.account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
-    let others = competing_streams(config, setting).count();
+    let reaches = |limit| {
+        setting.streams.iter().len() >= limit && competing_streams(config, setting).count() >= limit
+    };
     match usize::try_from(account.max_streams) {
-        Ok(limit @ 1..) if others >= limit => Err(errors::MAXIMUM_STREAMS_LIMIT),
+        Ok(limit @ 1..) if reaches(limit) => Err(errors::MAXIMUM_STREAMS_LIMIT),
         _ => Ok(()),
     }
 }

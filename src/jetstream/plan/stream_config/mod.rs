@@ -35,6 +35,7 @@ pub use subjects::check_overlap;
 pub use update::{check_consumers, check_update};
 
 use super::bounds;
+use super::catalog::Catalog;
 use crate::config::accounts::AccountJetStream;
 use crate::config::jetstream::JetStreamLimits;
 use crate::jetstream::errors::{self, ApiError};
@@ -50,8 +51,8 @@ pub struct Setting<'a> {
     pub server: &'a JetStreamLimits,
     /// Limits of the account.
     pub account: &'a AccountJetStream,
-    /// The account's streams in the order of their names.
-    pub streams: &'a [Arc<StreamConfig>],
+    /// The account's streams.
+    pub streams: &'a Catalog,
     /// The server's storage limits and reservations.
     pub capacities: Capacities,
     /// Refuse invalid values instead of correcting them.
@@ -63,8 +64,7 @@ pub struct Setting<'a> {
 impl<'a> Setting<'a> {
     /// The stream of that name, if there is one.
     fn stream(&self, name: &str) -> Option<&'a StreamConfig> {
-        let at = self.streams.binary_search_by(|stream| stream.name.as_str().cmp(name));
-        at.ok().map(|at| &*self.streams[at])
+        self.streams.get(name).map(Arc::as_ref)
     }
 
     /// Allows a value to be corrected, or fails in pedantic mode.

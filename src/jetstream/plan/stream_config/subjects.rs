@@ -4,10 +4,10 @@ use super::{Setting, invalid};
 use crate::base::text::quote;
 use crate::ds::overlap::{Relation, Steps, SubjectIndex};
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::catalog::Catalog;
 use crate::model::StreamConfig;
 use crate::wire::subject::{collide, is_valid_subject, subset_match};
 use crate::wire::transform::{Transform, validate_mapping};
-use std::sync::Arc;
 
 const ALL: &str = ">";
 
@@ -59,8 +59,8 @@ fn check_reserved(subject: &str, config: &StreamConfig) -> Result<(), ApiError> 
 ///
 /// # Errors
 /// If two overlap.
-pub fn check_overlap(config: &StreamConfig, streams: &[Arc<StreamConfig>]) -> Result<(), ApiError> {
-    let others = streams.iter().filter(|stream| stream.name != config.name);
+pub fn check_overlap(config: &StreamConfig, streams: &Catalog) -> Result<(), ApiError> {
+    let others = streams.candidates(&config.subjects).filter(|stream| stream.name != config.name);
     let theirs = others.flat_map(|other| &other.subjects);
     let index = SubjectIndex::new(&config.subjects);
     match index.overlaps_any(theirs, &mut Steps::default()).map_err(invalid)? {

@@ -14,12 +14,12 @@ fn with<T>(streams: &[&str], then: impl FnOnce(&Setting<'_>) -> T) -> T {
     let setting = Setting {
         server: &server,
         account: &account,
-        streams: &[],
+        streams: &Catalog::default(),
         capacities: Capacities::UNLIMITED,
         pedantic: false,
         clustered: false,
     };
-    let streams: Vec<_> =
+    let streams: Catalog =
         streams.iter().map(|text| Arc::new(check(config(text), &setting).expect(text))).collect();
     then(&Setting { streams: &streams, ..setting })
 }
