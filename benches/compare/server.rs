@@ -30,15 +30,13 @@ impl Server {
     /// Starts the processes on free ports of 127.0.0.1 and waits until they serve. They run
     /// `binary`, except where the settings ask for `upstream`.
     pub fn start(binary: &Path, upstream: &Path, settings: Settings) -> Result<Server> {
-        let ports = (0..settings.nodes())
-            .map(|_| {
-                Ok(Ports {
-                    clients: free_address()?,
-                    other: free_address()?,
-                    edge: free_address()?,
-                })
-            })
-            .collect::<Result<Vec<_>>>()?;
+        let free = free_addresses(3 * settings.nodes())?;
+        let ports: Vec<Ports> = free
+            .as_chunks()
+            .0
+            .iter()
+            .map(|&[clients, other, edge]| Ports { clients, other, edge })
+            .collect();
         let (mut nodes, mut targets) = (Vec::new(), Vec::new());
         for (at, Ports { clients, .. }) in ports.iter().enumerate() {
             let folder = TempDir::with_prefix("compare-").map_err(|e| e.to_string())?;
@@ -165,8 +163,16 @@ fn delaying_syncs(binary: &Path, delay: Duration) -> Vec<OsString> {
 
 /// A port that was free a moment ago.
 pub fn free_address() -> Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|e| e.to_string())?;
-    listener.local_addr().map_err(|e| e.to_string())
+    Ok(free_addresses(1)?[0])
+}
+
+/// All are bound at once, or the kernel might give the same port twice.
+fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
+    let bound: std::io::Result<Vec<_>> =
+        (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect();
+    bound
+        .and_then(|all| all.iter().map(TcpListener::local_addr).collect())
+        .map_err(|e| e.to_string())
 }
 
 /// Raises the limit of open files (which the servers inherit) as far as allowed; says how far.

@@ -24,7 +24,7 @@ pub const SHAPES: &[Shape] = &[
     shape("kv-watch-start", 200_000, "watchers of 1 % of # keys start", watch_start).large(LARGE),
     shape("kv-watch-bursts", 100_000, "a watcher of half of # keys, under bursts", bursts),
     shape("kv-watchers", 1000, "puts to # keys with a watcher each", watchers),
-    shape("kv-purge", 50_000, "keys purged among #", purges),
+    shape("kv-purge", 50_000, "2 % of # keys purged", purges),
     shape("kv-multi-last", 100_000, "gets of 20 keys at once among #", multi_last),
 ];
 
@@ -147,7 +147,7 @@ fn watchers(run: &mut Run) -> Result<Sample> {
 }
 
 fn purges(run: &mut Run) -> Result<Sample> {
-    let (keys, count) = (run.size, 500);
+    let (keys, count) = (run.size, run.size / 50);
     run.begin(bucket(5))?;
     run.fill(messages(0..2 * keys, keys))?;
     let headers = "KV-Operation: PURGE\r\nNats-Rollup: sub";

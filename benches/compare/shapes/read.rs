@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use super::run::{PATIENCE, Run, connect, merged, same};
+use super::run::{PATIENCE, Run, connect, merged, same, until};
 use crate::Result;
 use crate::client::{Client, Request};
 use crate::frames::Message;
@@ -55,13 +55,20 @@ impl Run<'_> {
         let (client, mut acks) = (&mut self.api.client, Vec::new());
         let subject = format!("CONSUMER.MSG.NEXT.S.C{consumer}");
         for batch in due.collect::<Vec<_>>().chunks(BATCH) {
-            client.send(&Request::api(&subject, &json!({ "batch": batch.len() })), Some(0));
-            for due in batch {
-                client.receive(|message| {
-                    acks.extend(reply(message));
-                    same("a delivery", number(message)?, *due)
-                })?;
-            }
+            let request = Request::api(&subject, &json!({ "batch": batch.len() }));
+            let mut take = |message: &Message, due: u64| {
+                acks.extend(reply(message));
+                same("a delivery", number(message)?, due)
+            };
+            // Upstream's answer may overtake a new consumer's subscription on its way to this server.
+            until(|| {
+                client.send(&request, Some(0));
+                client.receive(|first| match first.headers.starts_with(b"NATS/1.0 503") {
+                    true => Err("no server takes pull requests".into()),
+                    false => Ok(take(first, batch[0])),
+                })
+            })??;
+            batch[1..].iter().try_for_each(|due| client.receive(|message| take(message, *due)))?;
         }
         Ok(acks)
     }

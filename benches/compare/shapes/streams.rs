@@ -36,7 +36,7 @@ pub const SHAPES: &[Shape] = &[
     shape("limit-memory", 100_000, "the same with # in memory", |run| limit(run, memory())),
     shape("ttl", 50_000, "# messages, every second one with a TTL", ttls),
     shape("duplicates", 50_000, "# message ids, each published twice", duplicates),
-    shape("purge-subjects", 100_000, "purges by subject among # messages", purges),
+    shape("purge-subjects", 100_000, "1 % of # messages purged, subject by subject", purges),
     shape("delete", 100_000, "messages deleted among #", |run| deletes(run, 1000, true)),
     shape("erase", 100_000, "messages erased among #", |run| deletes(run, 100, false)),
     shape("objects", 100, "# objects of 1 MiB put, read and deleted", objects),
@@ -114,7 +114,7 @@ fn duplicates(run: &mut Run) -> Result<Sample> {
 }
 
 fn purges(run: &mut Run) -> Result<Sample> {
-    let (subjects, count) = (run.size / 5, 200);
+    let (subjects, count) = (run.size / 5, run.size / 500);
     run.begin_filled(json!({}), subjects)?;
     let purge = |n| ("STREAM.PURGE.S".into(), json!({ "filter": key(shuffled(n, subjects)) }));
     run.measure(count, |run| {
