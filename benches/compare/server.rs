@@ -22,15 +22,21 @@ pub struct Server {
     pub target: Target,
     /// Where subscribers connect: another server or another account, if the settings have one.
     pub far: Target,
+    /// Of each process.
+    pub targets: Vec<Target>,
 }
 
 impl Server {
     /// Starts the processes on free ports of 127.0.0.1 and waits until they serve. They run
     /// `binary`, except where the settings ask for `upstream`.
     pub fn start(binary: &Path, upstream: &Path, settings: Settings) -> Result<Server> {
-        let ports = (0..settings.nodes())
-            .map(|_| Ok(Ports { clients: free_address()?, other: free_address()? }))
-            .collect::<Result<Vec<_>>>()?;
+        let free = free_addresses(3 * settings.nodes())?;
+        let ports: Vec<Ports> = free
+            .as_chunks()
+            .0
+            .iter()
+            .map(|&[clients, other, edge]| Ports { clients, other, edge })
+            .collect();
         let (mut nodes, mut targets) = (Vec::new(), Vec::new());
         for (at, Ports { clients, .. }) in ports.iter().enumerate() {
             let folder = TempDir::with_prefix("compare-").map_err(|e| e.to_string())?;
@@ -40,7 +46,11 @@ impl Server {
             if let Some(file) = settings.write(folder.path(), &ports, at, &mut target)? {
                 arguments.extend(["-c".into(), file.into()]);
             }
-            let binary = if settings.is_upstream(at) { upstream } else { binary };
+            let mut binary = if settings.is_upstream(at) { upstream } else { binary };
+            if let Some(delay) = settings.sync_delay() {
+                arguments.splice(..0, delaying_syncs(binary, delay));
+                binary = Path::new("strace");
+            }
             let child = spawn(binary, &arguments, folder.path())?;
             let mut node = Node { child, binary: binary.into(), arguments, folder };
             node.await_ready(&target)?;
@@ -48,7 +58,7 @@ impl Server {
             targets.push(target);
         }
         let far = settings.far(&targets[targets.len() - 1], &ports[0]);
-        Ok(Server { nodes, target: targets.swap_remove(0), far })
+        Ok(Server { nodes, target: targets[0].clone(), far, targets })
     }
 
     /// Starts Mosquitto on a free port of 127.0.0.1 and waits until it listens.
@@ -61,7 +71,7 @@ impl Server {
         let mut node = Node { child, binary: binary.into(), arguments, folder };
         node.await_listener(address)?;
         let target = Target::plain(address);
-        Ok(Server { nodes: vec![node], far: target.clone(), target })
+        Ok(Server { nodes: vec![node], far: target.clone(), targets: vec![target.clone()], target })
     }
 
     /// Ends the first process by a signal, starts another one in its place, and waits until that
@@ -141,10 +151,28 @@ fn spawn(binary: &Path, arguments: &[OsString], folder: &Path) -> Result<Child> 
         .map_err(|e| format!("starting {}: {e}", binary.display()))
 }
 
+/// The arguments with which strace runs `binary` and prolongs each of its syncs. The server remains
+/// our child (`-D`), and its other system calls are not stopped.
+fn delaying_syncs(binary: &Path, delay: Duration) -> Vec<OsString> {
+    let (calls, delay) = ("fsync,fdatasync", delay.as_micros());
+    let options = format!(
+        "-D -f --seccomp-bpf -o /dev/null -e trace={calls} -e inject={calls}:delay_exit={delay}"
+    );
+    options.split(' ').map(OsString::from).chain([binary.into()]).collect()
+}
+
 /// A port that was free a moment ago.
 pub fn free_address() -> Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|e| e.to_string())?;
-    listener.local_addr().map_err(|e| e.to_string())
+    Ok(free_addresses(1)?[0])
+}
+
+/// All are bound at once, or the kernel might give the same port twice.
+fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
+    let bound: std::io::Result<Vec<_>> =
+        (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect();
+    bound
+        .and_then(|all| all.iter().map(TcpListener::local_addr).collect())
+        .map_err(|e| e.to_string())
 }
 
 /// Raises the limit of open files (which the servers inherit) as far as allowed; says how far.
