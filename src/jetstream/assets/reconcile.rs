@@ -59,6 +59,10 @@ fn leave_stream_groups(stream: &Stream) {
     replica.leave(true);
 }
 
+fn forget_backlog(account: &JsAccount, stream: &str) {
+    account.stream(stream).ok().and_then(|it| it.replica()).inspect(|it| it.forget_backlog());
+}
+
 fn apply_config(stream: &Arc<Stream>, assignment: &StreamAssignment) -> Result<(), ApiError> {
     let config = assignment.running_config();
     if *stream.config() == config { Ok(()) } else { stream.update(config) }
@@ -122,6 +126,8 @@ impl Assets {
                 self.warn(&account.account.name, name, &e);
             }
         };
+        // The table does not show which consumers have come and gone meanwhile.
+        forget_backlog(account, name);
         check(self.apply_stream(account, assigned, None));
         let Ok(stream) = account.stream(name) else { return };
         for consumer in stream.client_consumers() {
@@ -134,6 +140,7 @@ impl Assets {
         for consumer in assigned.consumers.values() {
             check(self.apply_consumer(&stream, consumer, None));
         }
+        forget_backlog(account, name);
     }
 
     pub(super) fn warn(&self, account: &str, stream: &str, error: &ApiError) {
@@ -156,6 +163,9 @@ impl Assets {
         let table = self.node.table();
         if matches!(change, Change::StreamGone(_) | Change::ConsumerGone(_)) {
             self.failures.prune(&table);
+        }
+        if !matches!(change, Change::Consumer(_)) || before.consumer.is_some() {
+            forget_backlog(&account, stream);
         }
         let was_running = account.stream(stream).is_ok();
         match (change, table.get(name, stream)) {

@@ -5,6 +5,7 @@
 //! removes it.
 
 use super::readers::{Readers, filters};
+use super::replica::backlogs::Backlog;
 use super::replica::{Purge, Replica};
 use super::{State, Stream, StreamConsumer};
 use crate::base::long_step;
@@ -205,7 +206,7 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     if !is_queue && !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
-    stream.replica().inspect(|replica| replica.remove_backlogs(stream));
+    stream.replica().inspect(|replica| replica.remove_remembered_backlog(stream));
     // Only a search without a budget is sure to reach the end.
     let undecided =
         stream.replica().filter(|_| budget == u64::MAX).and_then(|it| it.take_undecided());
@@ -283,13 +284,19 @@ pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64
         // Without a size limit a surplus does no harm, so nothing is removed by a table that may be old.
         let replica =
             stream.replica().filter(|it| has_size_limit(stream) && !lacks_consumers(stream, it));
-        replica.inspect(|replica| replica.note_backlog(stream, &searches, seqs));
+        if let Some(replica) = replica
+            && let Some(backlog) = Backlog::find(stream, &searches, seqs)
+        {
+            replica.remember_backlog(backlog, stream.ctx.hub.env.clock().now());
+        }
     } else if stream.num_consumers() > 0 {
         let mut budget = FOREGROUND_UNITS;
         searches.iter().for_each(|filter| remove_unneeded(stream, filter, from, &mut budget));
-        if let Some(replica) = stream.replica().filter(|_| budget == 0) {
-            replica.note_backlog(stream, &searches, seqs);
-            replica.remove_backlogs(stream);
+        if budget == 0
+            && stream.replica().is_some()
+            && let Some(backlog) = Backlog::find(stream, &searches, seqs)
+        {
+            backlog.remove_in_background(stream);
         }
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());

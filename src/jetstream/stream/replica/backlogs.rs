@@ -3,6 +3,9 @@
 //! That may take long, or fall to the next leader. A consumer that is created meanwhile must not inherit
 //! the rest: under a size limit it would displace wanted messages. So a backlog is judged by the consumers
 //! at the time of the deletion.
+//!
+//! A follower may hear of that late, when other consumers have passed messages on to newer ones. So for it
+//! each consumer holds all that it can ever have needed, and any further deletion or update voids the backlog.
 
 use super::Replica;
 use crate::base::Mono;
@@ -10,39 +13,36 @@ use crate::base::lock::{Mutex, Rank};
 use crate::broker::service;
 use crate::ds::generic_sublist::GenericSublist;
 use crate::jetstream::stream::readers::filters;
-use crate::jetstream::stream::{Stream, retention};
+use crate::jetstream::stream::{Stream, StreamConsumer, retention};
 use crate::model::ConsumerConfig;
 use crate::store::stream::{Filter, StoredMessage};
 use crate::wire::subject;
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// After this time, a follower relies on a leader having removed a backlog.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// The most backlogs that a replica remembers.
-const KEPT_MAX: usize = 64;
 /// The most messages that are read per hold of the stream's lock.
 const BATCH_MAX: usize = 256;
 
-/// The backlogs that a replica remembers, oldest first.
+/// The backlog that a replica remembers, and since when.
 #[derive(Debug)]
-pub(super) struct Backlogs(Mutex<VecDeque<Backlog>>);
+pub(super) struct Remembered(Mutex<Option<(Backlog, Mono)>>);
 
-impl Default for Backlogs {
+impl Default for Remembered {
     fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, VecDeque::new()))
+        Self(Mutex::new(Rank::Leaf, None))
     }
 }
 
+/// The messages that a consumer had until its deletion.
 #[derive(Debug)]
-struct Backlog {
-    deleted_at: Mono,
-    /// These cover the deleted consumer's subjects.
+pub struct Backlog {
+    /// These cover its subjects.
     filters: Vec<Vec<u8>>,
     seqs: Range<u64>,
-    /// The other consumers at that time.
+    /// The other consumers.
     others: Vec<(Arc<ConsumerConfig>, Hold)>,
 }
 
@@ -59,74 +59,69 @@ impl Hold {
     }
 }
 
-fn holds(stream: &Stream, since: impl Fn(&str) -> i64) -> Vec<(Arc<ConsumerConfig>, Hold)> {
-    let consumers = stream.all_attached().into_iter();
-    consumers
-        .map(|it| (it.config(), Hold { time_ns: since(it.name()), seq: it.in_progress().start }))
-        .collect()
-}
-
 impl Replica {
-    /// Remembers the messages of `filters` within `seqs`, which a consumer had until just now. All
-    /// other consumers must be open. Blocks.
-    pub fn note_backlog(&self, stream: &Stream, filters: &[&[u8]], seqs: Range<u64>) {
-        let mut message = StoredMessage::default();
-        let has_any = |filter: &&&[u8]| {
-            stream
-                .lock()
-                .store
-                .get_mut()
-                .load_next(Filter::of(filter), seqs.start, &mut message)
-                .is_ok()
-        };
-        let filters: Vec<_> = filters.iter().filter(has_any).map(|it| it.to_vec()).collect();
-        if filters.is_empty() {
-            return;
-        }
-        let now = stream.ctx.hub.env.clock().now();
-        let backlog =
-            Backlog { deleted_at: now, filters, seqs, others: holds(stream, |_| i64::MIN) };
-        let mut all = self.backlogs.0.lock();
-        all.retain(|it| now.since(it.deleted_at) < KEPT_FOR);
-        if all.len() == KEPT_MAX {
-            all.pop_front();
-        }
-        all.push_back(backlog);
+    /// Remembers a backlog, in case this replica leads soon.
+    pub fn remember_backlog(&self, mut backlog: Backlog, now: Mono) {
+        backlog.others.iter_mut().for_each(|(_, hold)| hold.seq = 0);
+        *self.backlog.0.lock() = Some((backlog, now));
     }
 
-    /// As a leader that knows all consumers, removes the remembered backlogs in the background. Blocks.
-    pub fn remove_backlogs(&self, stream: &Arc<Stream>) {
-        let (now, mut all) =
-            (stream.ctx.hub.env.clock().now(), std::mem::take(&mut *self.backlogs.0.lock()));
-        all.retain(|it| now.since(it.deleted_at) < KEPT_FOR);
-        let Some(node) = self.node().filter(|_| !all.is_empty()) else { return };
-        // This server may have heard of a deletion late, so a consumer also keeps what was published
-        // after its creation.
-        let present = holds(stream, |name| {
-            let assigned = node.consumer(self.assignment().account(), &stream.name, name);
-            assigned.map_or(i64::MIN, |it| it.created.unix_ns())
-        });
-        let (own, term) = (stream.clone(), self.group().map(|group| group.term()));
-        stream.spawn_blocking(move || {
-            let goes_on = || {
-                own.leads()
-                    && own.group().map(|group| group.term()) == term
-                    && retention::drops_unwanted(&own)
-            };
-            all.iter().for_each(|backlog| backlog.remove(&own, &present, goes_on));
-        });
+    /// To be called before any change of the consumers but a creation.
+    pub fn forget_backlog(&self) {
+        *self.backlog.0.lock() = None;
+    }
+
+    /// As a leader that knows all consumers, removes the remembered backlog. Blocks.
+    pub fn remove_remembered_backlog(&self, stream: &Arc<Stream>) {
+        let Some(node) = self.node().filter(|_| self.backlog.0.lock().is_some()) else { return };
+        let since_creation = |consumer: Arc<dyn StreamConsumer>| {
+            let assigned =
+                node.consumer(self.assignment().account(), &stream.name, consumer.name());
+            (
+                consumer.config(),
+                Hold { time_ns: assigned.map_or(i64::MIN, |it| it.created.unix_ns()), seq: 0 },
+            )
+        };
+        // First, so that a change in between has made this replica forget.
+        let present: Vec<_> = stream.all_attached().into_iter().map(since_creation).collect();
+        let Some((mut backlog, since)) = self.backlog.0.lock().take() else { return };
+        if stream.ctx.hub.env.clock().now().since(since) < KEPT_FOR {
+            backlog.others.extend(present);
+            backlog.remove_in_background(stream);
+        }
     }
 }
 
 impl Backlog {
-    fn remove(
-        &self,
-        stream: &Arc<Stream>,
-        present: &[(Arc<ConsumerConfig>, Hold)],
-        goes_on: impl Fn() -> bool,
-    ) {
+    /// The messages of `filters` within `seqs`, if there are any. All other consumers must be open. Blocks.
+    pub fn find(stream: &Stream, filters: &[&[u8]], seqs: Range<u64>) -> Option<Self> {
+        let mut message = StoredMessage::default();
+        let has_any = |filter: &&&[u8]| {
+            let mut state = stream.lock();
+            state.store.get_mut().load_next(Filter::of(filter), seqs.start, &mut message).is_ok()
+        };
+        let filters: Vec<_> = filters.iter().filter(has_any).map(|it| it.to_vec()).collect();
+        let unacknowledged = |other: Arc<dyn StreamConsumer>| {
+            (other.config(), Hold { time_ns: i64::MIN, seq: other.in_progress().start })
+        };
+        let others = || stream.all_attached().into_iter().map(unacknowledged).collect();
+        (!filters.is_empty()).then(|| Self { filters, seqs, others: others() })
+    }
+
+    /// Removes the messages that no other consumer holds, while this server leads.
+    pub fn remove_in_background(self, stream: &Arc<Stream>) {
+        let term = |stream: &Stream| stream.group().map(|group| group.term());
+        let (own, began_in) = (stream.clone(), term(stream));
+        stream.spawn_blocking(move || {
+            self.remove(&own, || {
+                own.leads() && term(&own) == began_in && retention::drops_unwanted(&own)
+            });
+        });
+    }
+
+    fn remove(&self, stream: &Arc<Stream>, goes_on: impl Fn() -> bool) {
         let mut holds = GenericSublist::<Hold>::new();
-        for (config, hold) in self.others.iter().chain(present) {
+        for (config, hold) in &self.others {
             for filter in filters(config) {
                 let is_covered =
                     holds.first_of(filter).is_some_and(|it| it.covers(hold.time_ns, hold.seq));
@@ -139,7 +134,10 @@ impl Backlog {
             let takes_all = |config: &ConsumerConfig| {
                 filters(config).any(|own| subject::strict_subset_match(filter, own))
             };
-            let wider = self.others.iter().filter(|(config, _)| takes_all(config));
+            let wider = self
+                .others
+                .iter()
+                .filter(|(config, hold)| hold.time_ns == i64::MIN && takes_all(config));
             let mut rest =
                 self.seqs.start..wider.fold(self.seqs.end, |end, (_, it)| end.min(it.seq));
             while !rest.is_empty() && goes_on() {

@@ -22,7 +22,7 @@
 //! Raft group and is always its own leader.
 
 mod archive;
-mod backlogs;
+pub(super) mod backlogs;
 mod catch_up;
 mod drain;
 pub mod entries;
@@ -85,7 +85,7 @@ pub struct Replica {
     /// The first message that may be kept only because the table was old; `u64::MAX` for none.
     undecided_from: AtomicU64,
     surplus: surplus::Surplus,
-    backlogs: backlogs::Backlogs,
+    backlog: backlogs::Remembered,
     /// See [`Replica::await_table_of`].
     awaited_table_time: AtomicU64,
     /// No message is dropped until the table has the meta log up to here.
@@ -182,7 +182,7 @@ impl Stream {
             unneeded_seq: AtomicU64::new(0),
             undecided_from: AtomicU64::new(u64::MAX),
             surplus: surplus::Surplus::default(),
-            backlogs: backlogs::Backlogs::default(),
+            backlog: backlogs::Remembered::default(),
             awaited_table_time: AtomicU64::new(0),
             awaited_meta_index: AtomicU64::new(0),
             table_covers: AtomicU64::new(0),
