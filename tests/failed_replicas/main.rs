@@ -3,7 +3,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod backlogs;
 mod failover;
+mod power_cuts;
 
 use nats_server::Server;
 use nats_server::base::sim::{Death, Delay, Process, Settings, World};
@@ -746,118 +748,5 @@ fn blocks_that_upstream_has_compacted_are_no_damage() {
         }
         cluster.world.sleep(SETTLE).await;
         assert_eq!(cluster.publish().await, Some(6));
-    });
-}
-
-/// The first process leaves the message unsynced, like one that is killed between write and sync.
-#[test]
-fn a_duplicate_that_is_acknowledged_after_a_kill_survives_a_power_cut() {
-    with_cluster(async |cluster| {
-        cluster.create(1).await;
-        let (headers, payload) = ("NATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n", "x".repeat(100_000));
-        let sizes = format!("{} {}", headers.len(), headers.len() + payload.len());
-        let publish = format!(
-            "CONNECT {{\"headers\":true}}\r\nSUB r 1\r\nHPUB S r {sizes}\r\n{headers}{payload}\r\n"
-        );
-        for (ack, death) in [("\"seq\":1}", Death::Kill), ("duplicate", Death::PowerCut)] {
-            assert!(cluster.exchange(0, 4222, &publish).await.contains(ack));
-            for at in 0..3 {
-                let process = cluster.servers[at].0.clone();
-                process.die(death);
-                cluster.servers[at] =
-                    start_syncing(process.host().start(), "sync_interval: always").await;
-            }
-            cluster.world.sleep(SETTLE).await;
-        }
-        assert_eq!(cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await["state"]["messages"], 1);
-    });
-}
-
-#[test]
-fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
-    let restart = async |cluster: &mut Cluster, death| {
-        cluster.servers.iter().for_each(|(process, _)| process.die(death));
-        for at in 0..3 {
-            cluster.servers[at] = start_syncing(cluster.servers[at].0.host().start(), "").await;
-        }
-        cluster.world.sleep(SETTLE).await;
-    };
-    for replicas in [1, 3] {
-        with_cluster(async move |cluster| {
-            restart(cluster, Death::Kill).await;
-            let config = json!({"name": "S", "num_replicas": replicas}).to_string();
-            let create = format!("PUB $JS.API.STREAM.CREATE.S r {}\r\n{config}\r\n", config.len());
-            cluster.send(&create).await;
-            cluster.send(&format!("PUB S 9000\r\n{}\r\n", "x".repeat(9000)).repeat(20)).await;
-            restart(cluster, Death::PowerCut).await;
-            let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
-            assert_eq!(info["state"]["messages"], 20, "{info}");
-        });
-    }
-}
-
-#[test]
-fn a_recreated_consumer_inherits_no_backlog() {
-    with_cluster(async |cluster| {
-        let config =
-            json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3, "retention": "interest"});
-        cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
-        let create = |name: &str| {
-            let config = json!({"durable_name": name, "filter_subject": format!("S.{name}"), "ack_policy": "explicit"});
-            (format!("CONSUMER.CREATE.S.{name}"), json!({"stream_name": "S", "config": config}))
-        };
-        cluster.burst(0, &[create("a"), create("b")]).await;
-        for _ in 0..4 {
-            cluster.send(&("PUB S.b 0\r\n\r\n".repeat(5000) + "PUB S.a 0\r\n\r\n")).await;
-        }
-        cluster.burst(0, &[("CONSUMER.DELETE.S.b".to_owned(), json!({})), create("b")]).await;
-        let state = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await["state"].take();
-        assert_eq!(
-            [&state["last_seq"], &state["consumer_count"], &state["messages"]],
-            [20_004, 2, 4]
-        );
-    });
-}
-
-#[test]
-fn a_late_follower_keeps_the_messages_that_consumers_have_passed_on() {
-    with_cluster(async |cluster| {
-        let config =
-            json!({"name": "S", "num_replicas": 3, "retention": "interest", "max_msgs": 1000});
-        cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
-        let request = |subject: String, body: Value| {
-            format!("PUB $JS.API.{subject} r {}\r\n{body}\r\n", body.to_string().len())
-        };
-        let create = |name| {
-            let config = json!({"durable_name": name, "ack_policy": "explicit"});
-            request(
-                format!("CONSUMER.CREATE.S.{name}"),
-                json!({"stream_name": "S", "config": config}),
-            )
-        };
-        let delete = |name| request(format!("CONSUMER.DELETE.S.{name}"), json!({}));
-        cluster.send(&create("b")).await;
-        cluster.servers[2].0.set_paused(true);
-        cluster.world.sleep(SETTLE).await;
-        // The follower spends its first moments on this stream, and gets the messages meanwhile.
-        cluster.servers[2].0.host().set_sync_time(25 * MILLI);
-        let other = request("STREAM.CREATE.T".into(), json!({"name": "T", "num_replicas": 3}));
-        for step in [
-            other,
-            delete("b"),
-            create("c"),
-            "PUB S 0\r\n\r\n".repeat(10),
-            create("d"),
-            delete("c"),
-        ] {
-            cluster.send(&step).await;
-        }
-        cluster.servers[2].0.set_paused(false);
-        cluster.world.sleep(SETTLE).await;
-        cluster
-            .ask("$JS.API.STREAM.LEADER.STEPDOWN.S", json!({"placement": {"preferred": "n2"}}))
-            .await;
-        let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
-        assert_eq!((leader(&info), &info["state"]["messages"]), (2, &json!(10)));
     });
 }

@@ -1,0 +1,52 @@
+//! What a power cut on all servers leaves of acknowledged messages.
+
+use super::{Cluster, SETTLE, start_syncing, with_cluster};
+use nats_server::base::sim::Death;
+use serde_json::json;
+
+/// The first process leaves the message unsynced, like one that is killed between write and sync.
+#[test]
+fn a_duplicate_that_is_acknowledged_after_a_kill_survives_a_power_cut() {
+    with_cluster(async |cluster| {
+        cluster.create(1).await;
+        let (headers, payload) = ("NATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n", "x".repeat(100_000));
+        let sizes = format!("{} {}", headers.len(), headers.len() + payload.len());
+        let publish = format!(
+            "CONNECT {{\"headers\":true}}\r\nSUB r 1\r\nHPUB S r {sizes}\r\n{headers}{payload}\r\n"
+        );
+        for (ack, death) in [("\"seq\":1}", Death::Kill), ("duplicate", Death::PowerCut)] {
+            assert!(cluster.exchange(0, 4222, &publish).await.contains(ack));
+            for at in 0..3 {
+                let process = cluster.servers[at].0.clone();
+                process.die(death);
+                cluster.servers[at] =
+                    start_syncing(process.host().start(), "sync_interval: always").await;
+            }
+            cluster.world.sleep(SETTLE).await;
+        }
+        assert_eq!(cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await["state"]["messages"], 1);
+    });
+}
+
+#[test]
+fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
+    let restart = async |cluster: &mut Cluster, death| {
+        cluster.servers.iter().for_each(|(process, _)| process.die(death));
+        for at in 0..3 {
+            cluster.servers[at] = start_syncing(cluster.servers[at].0.host().start(), "").await;
+        }
+        cluster.world.sleep(SETTLE).await;
+    };
+    for replicas in [1, 3] {
+        with_cluster(async move |cluster| {
+            restart(cluster, Death::Kill).await;
+            let config = json!({"name": "S", "num_replicas": replicas}).to_string();
+            let create = format!("PUB $JS.API.STREAM.CREATE.S r {}\r\n{config}\r\n", config.len());
+            cluster.send(&create).await;
+            cluster.send(&format!("PUB S 9000\r\n{}\r\n", "x".repeat(9000)).repeat(20)).await;
+            restart(cluster, Death::PowerCut).await;
+            let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+            assert_eq!(info["state"]["messages"], 20, "{info}");
+        });
+    }
+}
