@@ -396,3 +396,19 @@ fn a_sync_that_overtakes_another_covers_its_entries() {
         assert_eq!(group.after_power_loss(seed).open().saved.terms.last().index, 200);
     }
 }
+
+#[test]
+fn damaged_members_are_told_from_those_that_upstream_has_changed() {
+    let (group, path) = (Group::new(false), Path::new(DIR).join("peers.idx"));
+    let mut members = group.open().saved.peers;
+    for bit in 0..8 * 32 {
+        group.fs.flip_bit(&path, bit).unwrap();
+        assert_eq!(group.open().saved.peers, members, "bit {bit}");
+        group.fs.flip_bit(&path, bit).unwrap();
+    }
+    group.fs.write(&path, &[0; 34], 0).unwrap();
+    assert_eq!(group.open().saved.peers, members);
+    members.peers[2] = peer(b'D');
+    group.fs.write(&path, &members.encode(), 0).unwrap();
+    assert_eq!(group.open().saved.peers, members);
+}

@@ -83,18 +83,30 @@ pub fn read_vote(
 }
 
 /// Reads the members; `None` if neither `peers.idx` nor `trust.idx` has them.
+///
+/// `peers.idx` has no checksum, but is the newer one after an upstream server has run.
 pub fn read_peers(
     fs: &dyn Fs,
     dir: &Path,
     trust: Option<&Trust>,
 ) -> Result<Option<PeerState>, FileError> {
-    let read = read_if_there(fs, &dir.join(PEERS))?.and_then(|bytes| PeerState::decode(&bytes));
-    let read = read.or_else(|| trust.map(|trust| trust.peers.clone()));
-    Ok(read.filter(PeerState::is_plausible).map(|mut peers| {
+    let read = read_if_there(fs, &dir.join(PEERS))?.unwrap_or_default();
+    let known = trust.map(|trust| trust.peers.clone()).filter(PeerState::is_plausible);
+    let is_damaged = known.as_ref().is_some_and(|known| is_damaged_copy(&read, &known.encode()));
+    let read = PeerState::decode(&read).filter(|read| read.is_plausible() && !is_damaged);
+    Ok(read.or(known).map(|mut peers| {
         // Raise the size to the member count: a damaged size could make one member a quorum.
         peers.size = peers.size.max(u32::try_from(peers.peers.len()).unwrap_or(u32::MAX));
         peers
     }))
+}
+
+/// Whether two encoded lists of members differ too little for a change of the members. Their ids
+/// are hashes, so another member changes most of eight bytes, or the length.
+fn is_damaged_copy(read: &[u8], known: &[u8]) -> bool {
+    // The extension, which is at the end, may change alone.
+    let pairs = read.iter().zip(known).rev().skip(size_of::<u16>());
+    read.len() == known.len() && (1..=3).contains(&pairs.filter(|(a, b)| a != b).count())
 }
 
 /// Reads the commit index that an upstream server saved; 0 if there is none.
