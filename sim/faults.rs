@@ -280,7 +280,8 @@ impl Injection {
         let mut files = disk.files();
         files.retain(|(path, content)| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let is_checked = name.ends_with(".blk") || name.starts_with("snap.");
+            let is_checked =
+                name.ends_with(".blk") || name.ends_with(".wal") || name.starts_with("snap.");
             !content.is_empty()
                 && (is_checked
                     || ["index.db", "trust.idx", "tav.idx", "peers.idx", "meta.inf", "meta.sum"]

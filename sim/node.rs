@@ -114,8 +114,10 @@ impl Node {
         };
         let (compact, domain) =
             (plan.meta_compact, if plan.has_leaf { ", domain: hub" } else { "" });
-        config +=
-            &format!("jetstream {{ store_dir: /data, {sync} meta_compact: {compact}{domain} }}\n");
+        let log = if let [only] = plan.raft_logs { only } else { sim.pick(plan.raft_logs) };
+        config += &format!(
+            "jetstream {{ store_dir: /data, raft_log: {log}, {sync} meta_compact: {compact}{domain} }}\n"
+        );
         if plan.has_leaf {
             config += "leafnodes { port: 7422 }\n";
         }

@@ -94,6 +94,8 @@ pub struct Plan {
     /// `None` syncs before each acknowledgement.
     pub sync_interval: Option<Duration>,
     pub sync_time: Duration,
+    /// Each start of a server picks one of these for `raft_log`.
+    pub raft_logs: &'static [&'static str],
     pub meta_compact: u64,
     pub drift_ppm: u64,
     pub in_memory: bool,
@@ -119,6 +121,9 @@ pub struct Plan {
     /// Whether the log tells what happens to each message.
     pub logs_messages: bool,
 }
+
+/// Lower seeds keep a log for each group, with which they find the bugs of `seeds.txt` and `bugs/`.
+const SHARED_LOG_FROM: u64 = 4_000_000;
 
 fn pick<T: Copy>(rng: &mut Rng, options: &[T]) -> T {
     options[rng.below(options.len() as u64) as usize]
@@ -170,6 +175,12 @@ impl Plan {
             sync_interval: pick(rng, &[None, Some(1 + seed / 24 % 2), Some(120)])
                 .map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
+            raft_logs: match seed % 5 {
+                _ if seed < SHARED_LOG_FROM => &["per_group"],
+                0 => &["per_group", "shared"],
+                1 => &["per_group"],
+                _ => &["shared"],
+            },
             meta_compact: pick(rng, &[2, 8, 1024]),
             drift_ppm: pick(rng, &[0, 100, 30_000]),
             in_memory: rng.below(8) == 0,

@@ -87,7 +87,9 @@ async fn check_majority(sim: &Rc<Sim>) -> Checked {
 /// A route's reader that waits for the disk makes the groups of a server vote one after the other.
 fn check_votes(sim: &Sim) -> Checked {
     let synced = sim.world.summary().synced_on_connections;
-    let vote = synced.iter().find(|path| path.ends_with("tav.idx.tmp"));
+    let vote = synced
+        .iter()
+        .find(|path| path.ends_with("tav.idx.tmp") || path.iter().any(|part| part == "_wal_"));
     ensure!(
         vote.is_none(),
         "vote on a connection",

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use nats_server::base::Env;
-use nats_server::base::fs::{CrashFs, Fault, Fs, OsFs};
+use nats_server::base::fs::{CrashFs, Fault, Fs, OsFs, copy_tree};
 use nats_server::model::{FileStreamInfo, StorageType};
 use nats_server::raft::core::{Position, Snapshot};
 use nats_server::raft::log::{Finding, Log, LogError, Opened, Options};
@@ -22,19 +22,6 @@ fn env(fs: &CrashFs) -> Env {
 
 fn peer(letter: u8) -> PeerId {
     PeerId([letter; 8])
-}
-
-/// Copies a directory of the machine.
-fn copy(from: &Path, to: &Path, fs: &CrashFs) {
-    fs.create_dir_all(to).unwrap();
-    for path in OsFs.read_dir(from).unwrap() {
-        let target = to.join(path.file_name().unwrap());
-        if OsFs.metadata(&path).unwrap().is_dir {
-            copy(&path, &target, fs);
-        } else {
-            fs.write(&target, &OsFs.read(&path).unwrap(), 0).unwrap();
-        }
-    }
 }
 
 /// The groups of a server that was stopped or killed, by the first letter of their names.
@@ -57,7 +44,7 @@ fn directories_of_upstreams_servers_open() {
         for ((name, path), (expected, snapshot, last, commit)) in found.into_iter().zip(groups) {
             assert_eq!(name, expected);
             let (fs, dir) = (CrashFs::default(), Path::new("/").join(path.file_name().unwrap()));
-            copy(&path, &dir, &fs);
+            copy_tree(&OsFs, &path, &fs, &dir).unwrap();
             let Opened { mut log, saved, snapshot: state, findings } =
                 Log::open(&env(&fs), &dir, &Options::default(), NOW).unwrap();
             let found = (saved.terms.base().index, saved.terms.last().index, saved.commit);

@@ -100,9 +100,9 @@ impl Scenario {
         let mut server = match (lane, &args.mosquitto) {
             (Lane::Mosquitto, Some(binary)) => Server::mosquitto(binary),
             (Lane::Upstream | Lane::Control, _) => {
-                Server::start(&args.upstream, &args.upstream, settings)
+                Server::start(&args.upstream, &args.upstream, settings, false)
             }
-            _ => Server::start(&args.ours, &args.upstream, settings),
+            _ => Server::start(&args.ours, &args.upstream, settings, args.shared_log),
         }?;
         self.drive(args, &mut server, lane, load).map_err(|why| format!("{why}\n{}", server.log()))
     }

@@ -29,7 +29,12 @@ pub struct Server {
 impl Server {
     /// Starts the processes on free ports of 127.0.0.1 and waits until they serve. They run
     /// `binary`, except where the settings ask for `upstream`.
-    pub fn start(binary: &Path, upstream: &Path, settings: Settings) -> Result<Server> {
+    pub fn start(
+        binary: &Path,
+        upstream: &Path,
+        settings: Settings,
+        shared_log: bool,
+    ) -> Result<Server> {
         let free = free_addresses(3 * settings.nodes())?;
         let ports: Vec<Ports> = free
             .as_chunks()
@@ -43,7 +48,10 @@ impl Server {
             let mut target = Target::plain(*clients);
             let mut arguments: Vec<OsString> =
                 ["-a", "127.0.0.1", "-p", &clients.port().to_string()].map(OsString::from).into();
-            if let Some(file) = settings.write(folder.path(), &ports, at, &mut target)? {
+            let shared_log = shared_log && !settings.is_upstream(at);
+            if let Some(file) =
+                settings.write(folder.path(), &ports, at, shared_log, &mut target)?
+            {
                 arguments.extend(["-c".into(), file.into()]);
             }
             let mut binary = if settings.is_upstream(at) { upstream } else { binary };

@@ -97,6 +97,7 @@ impl Settings {
         folder: &Path,
         ports: &[Ports],
         node: usize,
+        shared_log: bool,
         target: &mut Target,
     ) -> Result<Option<PathBuf>> {
         let other = ports[node].other;
@@ -139,6 +140,11 @@ impl Settings {
                 cluster(ports, node) + &jetstream(folder, sync_interval)
             }
             Settings::Shape(setup) => setup.text(folder, ports, node, target)?,
+        };
+        let text = if shared_log {
+            text.replace("store_dir:", "raft_log: shared, store_dir:")
+        } else {
+            text
         };
         let path = folder.join("server.conf");
         fs::write(&path, text).map_err(|e| e.to_string())?;

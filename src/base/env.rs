@@ -142,6 +142,11 @@ impl Env {
         Self { inner: self.inner.clone(), fs: self.inner.fs.clone(), pool: None }
     }
 
+    /// The same environment with an empty file system in memory.
+    pub fn in_memory(&self) -> Self {
+        Self { inner: self.inner.clone(), fs: Arc::new(MemFs::default()), pool: None }
+    }
+
     pub(super) fn is_simulated(&self) -> bool {
         self.inner.simulated.is_some()
     }

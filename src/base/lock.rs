@@ -41,6 +41,12 @@ pub enum Rank {
     Cluster,
     /// A Raft node and its log.
     Group,
+    /// Held while the shared Raft log frees space.
+    WalReclaim,
+    /// Held while it is synced.
+    WalSync,
+    /// Its index and its end.
+    Wal,
     /// An MQTT session.
     Session,
     /// The part of a connection that monitoring and timers use.

@@ -30,6 +30,16 @@ impl fmt::Display for StoreCipher {
     }
 }
 
+/// Where the Raft groups of a running server keep their logs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RaftLog {
+    /// Each in a folder of its own, as upstream's.
+    #[default]
+    PerGroup,
+    /// All in one write-ahead log.
+    Shared,
+}
+
 /// The `jetstream {}` block (`store_dir` is in [`super::Options`]).
 #[derive(Clone, Debug, PartialEq)]
 pub struct JetStreamOptions {
@@ -81,6 +91,8 @@ pub struct JetStreamOptions {
     pub has_sync_interval: bool,
     /// Sync before every acknowledgement (`sync_interval: always`).
     pub sync_always: bool,
+    /// The layout of Raft logs.
+    pub raft_log: RaftLog,
     /// Default domain by account (`default_js_domain`).
     pub account_default_domain: BTreeMap<String, String>,
 }
@@ -167,6 +179,7 @@ impl Default for JetStreamOptions {
             sync_interval: Duration::from_secs(2 * 60),
             has_sync_interval: false,
             sync_always: false,
+            raft_log: RaftLog::default(),
             account_default_domain: BTreeMap::new(),
         }
     }
@@ -266,6 +279,7 @@ fn field<'a>(
         Some(Key::EncryptionKey) => js.key = cx.secret(typed)?.into(),
         Some(Key::PrevEncryptionKey) => js.old_key = cx.secret(typed)?.into(),
         Some(Key::Cipher) => js.cipher = Some(cipher(entry, block)?),
+        Some(Key::RaftLog) => js.raft_log = raft_log(entry)?,
         Some(Key::ExtensionHint) => js.ext_hint = typed.text()?,
         Some(Key::Limits) => js.limits = limits(entry, block, cx)?,
         Some(Key::Tpm) => tpm(entry, block, js, cx)?,
@@ -330,6 +344,17 @@ fn cipher<'a>(entry: Item<'a>, block: Item<'a>) -> Result<StoreCipher, ConfigErr
         "chacha" | "chachapoly" => Ok(StoreCipher::ChaCha),
         "aes" => Ok(StoreCipher::Aes),
         _ => Err(entry.error(format!("Unknown cipher type: {}", quote(name)))),
+    }
+}
+
+fn raft_log(entry: Item<'_>) -> Result<RaftLog, ConfigError> {
+    match entry.string().map(str::to_lowercase).as_deref() {
+        Ok("per_group") => Ok(RaftLog::PerGroup),
+        Ok("shared") => Ok(RaftLog::Shared),
+        _ => Err(entry.error(format!(
+            "Expected 'shared' or 'per_group' for raft_log, got '{}'",
+            Plain(entry.value)
+        ))),
     }
 }
 

@@ -213,5 +213,9 @@ impl JetStream {
         let disabled = std::mem::take(&mut *self.disabled.lock());
         drop(disabled);
         self.accounts.stop_all();
+        cluster
+            .as_ref()
+            .and_then(|it| it.meta.node.shared_logs())
+            .inspect(|shared| shared.export());
     }
 }

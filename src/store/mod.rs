@@ -20,3 +20,4 @@ pub mod stream;
 pub mod stream_state;
 pub mod subject_counts;
 pub mod tar;
+pub mod wal;

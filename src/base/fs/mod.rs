@@ -109,6 +109,10 @@ pub trait Fs: Send + Sync + Debug {
     fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Swaps two files or directories in one step. Not every file system can.
+    fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes an empty directory.
@@ -122,6 +126,10 @@ pub trait Fs: Send + Sync + Debug {
     fn sync_together(&self, files: &[Box<dyn File>], dirs: &[PathBuf]) -> io::Result<()> {
         files.iter().try_for_each(|file| file.sync_all())?;
         dirs.iter().try_for_each(|dir| self.sync_dir(dir))
+    }
+    /// Makes all that is in a directory durable, at any depth.
+    fn sync_tree(&self, path: &Path) -> io::Result<()> {
+        sync_each(self, path)
     }
     /// Free bytes on the file system that holds the path, if known.
     fn available(&self, _path: &Path) -> Option<u64> {
@@ -197,6 +205,27 @@ pub trait Fs: Send + Sync + Debug {
         }
         self.sync_dir(path.parent().unwrap_or(Path::new("/")))
     }
+}
+
+/// Copies a directory with all that is in it, without a sync.
+pub fn copy_tree(source: &dyn Fs, from: &Path, target: &dyn Fs, to: &Path) -> io::Result<()> {
+    target.create_dir_all(to)?;
+    source.read_dir(from)?.iter().try_for_each(|path| {
+        let to = to.join(path.file_name().unwrap_or_default());
+        match source.metadata(path)?.is_dir {
+            true => copy_tree(source, path, target, &to),
+            false => target.write(&to, &source.read(path)?, 0),
+        }
+    })
+}
+
+/// [`Fs::sync_tree`] with one sync for each file and directory.
+fn sync_each(fs: &(impl Fs + ?Sized), path: &Path) -> io::Result<()> {
+    if !fs.metadata(path)?.is_dir {
+        return fs.open(path, OpenMode::default())?.sync_all();
+    }
+    fs.read_dir(path)?.iter().try_for_each(|inner| sync_each(fs, inner))?;
+    fs.sync_dir(path)
 }
 
 /// The buffer for a whole file starts small, since most are keys and configurations. It doubles, by

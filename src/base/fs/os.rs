@@ -193,6 +193,17 @@ impl Fs for OsFs {
         std::fs::hard_link(from, to)
     }
 
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        host::exchange(one, other)
+    }
+
+    fn sync_tree(&self, path: &Path) -> io::Result<()> {
+        match long_step::run(|| host::sync_file_system(path)) {
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => super::sync_each(self, path),
+            synced => synced,
+        }
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         std::fs::remove_file(path)
     }

@@ -258,6 +258,8 @@ impl Fs for FilePool {
         create_dir_all(path: &Path) -> ();
         rename(from: &Path, to: &Path) -> ();
         link(from: &Path, to: &Path) -> ();
+        exchange(one: &Path, other: &Path) -> ();
+        sync_tree(path: &Path) -> ();
         remove_file(path: &Path) -> ();
         remove_dir(path: &Path) -> ();
         remove_dir_all(path: &Path) -> ();

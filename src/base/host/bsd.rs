@@ -84,6 +84,16 @@ pub fn available(path: &Path) -> Option<u64> {
     Some(u64::try_from(found.f_bavail).unwrap_or(0).saturating_mul(found.f_bsize.into()))
 }
 
+/// Neither system waits for the sync of a whole file system.
+pub fn sync_file_system(_path: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Only Linux is asked to swap two names in one step.
+pub fn exchange(_one: &Path, _other: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Makes a file durable with `how`, which is one of std's two syncs.
 ///
 /// On macOS both are `F_FULLFSYNC`, since `fsync` leaves the data in the drive's cache. File systems

@@ -40,3 +40,18 @@ pub fn available(path: &Path) -> Option<u64> {
 pub fn sync(file: &File, how: fn(&File) -> io::Result<()>) -> io::Result<()> {
     how(file)
 }
+
+/// Makes all of the file system that holds the path durable.
+pub fn sync_file_system(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(path)?)?)
+}
+
+/// Swaps two names in one step.
+pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
+    use rustix::fs::{CWD, RenameFlags, renameat_with};
+    renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(|errno| match errno {
+        // The file system does not know the flag.
+        rustix::io::Errno::INVAL => io::ErrorKind::Unsupported.into(),
+        errno => errno.into(),
+    })
+}

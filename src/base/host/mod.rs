@@ -15,7 +15,9 @@ use bsd as system;
 use linux as system;
 
 pub(super) use procfs::BOOT_ID;
-pub(super) use system::{available, entropy, memory, open_files_ceiling, sync};
+pub(super) use system::{
+    available, entropy, exchange, memory, open_files_ceiling, sync, sync_file_system,
+};
 
 use super::Env;
 use std::time::Duration;

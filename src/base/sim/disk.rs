@@ -161,6 +161,11 @@ impl Fs for ProcessFs {
         self.disk.sync_dir(path)
     }
 
+    fn sync_tree(&self, path: &Path) -> io::Result<()> {
+        self.process.wait_for_sync(path);
+        self.disk.sync_tree(path)
+    }
+
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         match path == Path::new(BOOT_ID) {
             true => Ok(format!("{:032x}\n", self.process.host().hardware().boots + 1).into()),

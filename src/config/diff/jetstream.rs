@@ -38,6 +38,7 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
         // Upstream takes a reload that only adds or removes the default.
         has_sync_interval: _,
         sync_always,
+        raft_log,
         account_default_domain,
     } = new;
     let stays = old.enabled && *enabled;
@@ -89,6 +90,9 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
     }
     fixed("SyncInterval")(&old.sync_interval, sync_interval)?;
     fixed("SyncAlways")(&old.sync_always, sync_always)?;
+    if stays && old.raft_log != *raft_log {
+        return refused("jetstream raft_log");
+    }
     fixed("JsAccDefaultDomain")(&old.account_default_domain, account_default_domain)?;
     // These changes matter only if JetStream stays enabled; removing the block disables it.
     match stays {

@@ -16,15 +16,14 @@ use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::identity::Identity;
 use crate::jetstream::stream::JsAccount;
 use crate::model::FileStreamInfo;
+use crate::raft::log::Note;
 use crate::store::file::files;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::Path;
 
 /// In the folder of a stream, a consumer or a log.
-const IDENTITY: &str = "identity.idx";
-/// In the folder of the meta log.
-const HISTORY: &str = "history.idx";
+const IDENTITY: &str = Note::Identity.file();
 const HISTORY_LEN: usize = 16;
 const MODE: u32 = 0o600;
 
@@ -47,14 +46,18 @@ impl Assets {
     /// Continues the history of the meta log, or begins a new one. Returns whether there was one,
     /// which upstream's stores lack. Blocks.
     pub fn open_history(&self, is_doubtful: bool) -> bool {
-        let (fs, path) = (self.ctx.hub.env.fs(), Group::dir(&self.ctx, META).join(HISTORY));
-        let saved = fs.read_to_string(&path).ok();
+        let (fs, path) =
+            (self.ctx.hub.env.fs(), Group::dir(&self.ctx, META).join(Note::History.file()));
+        let saved = self.note(META, Note::History).and_then(|saved| String::from_utf8(saved).ok());
         let had_one = saved.is_some();
         let saved = saved.filter(|saved| !is_doubtful && saved.len() == HISTORY_LEN);
         self.history.get_or_init(|| {
             saved.unwrap_or_else(|| {
                 let new = self.ctx.hub.rng().letters(HISTORY_LEN);
-                if let Err(e) = fs.replace(&path, new.as_bytes(), MODE) {
+                if let Some(shared) = self.node.shared_logs() {
+                    shared.save_note(META, Note::History, new.as_bytes());
+                    shared.sync();
+                } else if let Err(e) = fs.replace(&path, new.as_bytes(), MODE) {
                     self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
                     // Without the file, the next start begins yet another history.
                     let _ = fs.remove_file(&path);
@@ -77,6 +80,20 @@ impl Assets {
         json::from_slice(&self.ctx.hub.env.fs().read(&dir.join(IDENTITY)).ok()?).ok()
     }
 
+    /// Like [`Assets::saved_identity`], for the log of a group.
+    pub(super) fn identity_of_log(&self, group: &str) -> Option<SavedIdentity> {
+        json::from_slice(&self.note(group, Note::Identity)?).ok()
+    }
+
+    fn note(&self, group: &str, note: Note) -> Option<Vec<u8>> {
+        match self.node.shared_logs() {
+            Some(shared) => shared.note(group, note),
+            None => {
+                self.ctx.hub.env.fs().read(&Group::dir(&self.ctx, group).join(note.file())).ok()
+            }
+        }
+    }
+
     /// Whether the table has followed the asset since its folder was written.
     pub(super) fn is_of_this_history(&self, saved: &SavedIdentity) -> bool {
         self.history.get() == Some(&saved.history)
@@ -87,9 +104,11 @@ impl Assets {
     pub(super) fn save_identity(&self, dir: &Path, identity: Identity, created: i64) {
         // Without its identity, an older folder would be taken for a predecessor's.
         let is_durable = self.ctx.options.load().sync_always || created < identity.created;
-        let log = (!identity.group.is_empty()).then(|| Group::dir(&self.ctx, &identity.group));
+        let (group, shared) = (identity.group.clone(), self.node.shared_logs());
+        let log = (!group.is_empty() && shared.is_none()).then(|| Group::dir(&self.ctx, &group));
         let history = self.history.get().cloned().unwrap_or_default();
         let content = json::compact(&SavedIdentity { identity, history });
+        shared.inspect(|shared| shared.save_note(&group, Note::Identity, &content));
         let fs = self.ctx.hub.env.fs();
         // A power cut may leave a folder without its identity only if it also begins a new history.
         // A meta log that is always synced keeps its history.

@@ -23,8 +23,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Orphans are moved to this folder of their account.
-const SET_ASIDE: &str = "set_aside";
 /// This many bytes of a name leave room for the time within a file name's 255.
 const SET_ASIDE_NAME_MAX: usize = 230;
 /// An account has this empty folder until the cluster has adopted its streams, so that a restart in
@@ -45,7 +43,8 @@ impl Assets {
         let fs = self.ctx.hub.env.fs();
         let mut accounts = self.list(&self.ctx.dir);
         accounts.retain(|dir| !self.list(&dir.join(layout::STREAMS)).is_empty());
-        let was_alone = fs.metadata(&Group::dir(&self.ctx, "")).is_err();
+        let lacks = |name| fs.metadata(&self.ctx.system_dir().join(name)).is_err();
+        let was_alone = lacks(layout::GROUPS) && lacks(layout::SHARED_LOG);
         for dir in accounts.iter().filter(|_| was_alone) {
             if let Err(e) = fs.create_dir_all(&dir.join(ADOPT)).and_then(|()| fs.sync_dir(dir)) {
                 self.ctx.hub.log.warn(format_args!("Streams in {dir:?} will not be adopted: {e}"));
@@ -56,7 +55,7 @@ impl Assets {
     /// Moves the folder of a stream or log out of the way. Blocks.
     pub fn set_aside(&self, account: &str, dir: &Path) -> io::Result<()> {
         let (fs, name) = (self.ctx.hub.env.fs(), name_of(dir));
-        let place = self.ctx.dir.join(account).join(SET_ASIDE);
+        let place = self.ctx.dir.join(account).join(layout::SET_ASIDE);
         let short = &name[..name.floor_char_boundary(SET_ASIDE_NAME_MAX)];
         let to = place.join(format!("{short}.{}", self.ctx.now_ns()));
         self.ctx
@@ -75,6 +74,14 @@ impl Assets {
         let (log, name) = (&self.ctx.hub.log, name_of(dir));
         log.info(format_args!("Removing '{account} > {name}', which the cluster has deleted"));
         remove_folder(&self.ctx, dir)
+    }
+
+    /// Like [`Assets::discard`], for the log of a group that does not run.
+    pub fn discard_log(&self, system: &str, group: &str, is_deleted: bool) -> io::Result<()> {
+        match self.node.shared_logs() {
+            Some(shared) => shared.discard(system, group, is_deleted).map_err(io::Error::other),
+            None => self.discard(system, &Group::dir(&self.ctx, group), is_deleted),
+        }
     }
 
     /// Discards the folder of a purged stream whose account has no JetStream here. The next sweep
@@ -221,11 +228,14 @@ impl Assets {
             table.groups().filter(|group| group.has(self.node.id)).map(|group| &*group.name);
         let used: BTreeSet<_> =
             assigned.chain(running.iter().map(|group| &*group.name)).chain([META]).collect();
-        let logs = self.list(&Group::dir(&self.ctx, ""));
-        let is_deleted = |dir: &Path| {
+        let logs = match self.node.shared_logs() {
+            Some(shared) => shared.names(),
+            None => self.list(&Group::dir(&self.ctx, "")).iter().map(|dir| name_of(dir)).collect(),
+        };
+        let is_deleted = |name: &str| {
             // A folder that begins with a dot was being removed.
-            name_of(dir).starts_with('.')
-                || self.saved_identity(dir).is_some_and(|saved| {
+            name.starts_with('.')
+                || self.identity_of_log(name).is_some_and(|saved| {
                     // The former log of a stream that is down to one replica may have messages that
                     // its store lacks.
                     let mut alone = table.all().filter(|one| one.stream.replicas() == 1);
@@ -234,7 +244,7 @@ impl Assets {
                 })
         };
         logs.iter()
-            .filter(|dir| !used.contains(&*name_of(dir)))
-            .try_for_each(|dir| self.discard(system, dir, is_deleted(dir)))
+            .filter(|name| !used.contains(name.as_str()))
+            .try_for_each(|name| self.discard_log(system, name, is_deleted(name)))
     }
 }

@@ -101,6 +101,11 @@ impl Context {
         String::clone(&self.hub.cluster.load())
     }
 
+    /// The system account's folder, which has the Raft logs.
+    pub fn system_dir(&self) -> PathBuf {
+        self.dir.join(self.system.as_ref().map_or("$SYS", |system| &system.name))
+    }
+
     /// Whether the server is in a cluster.
     pub fn is_clustered(&self) -> bool {
         self.cluster.get().is_some()

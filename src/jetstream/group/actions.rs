@@ -41,6 +41,7 @@ impl Group {
     }
 
     fn act_all(&self, state: &mut State, now: Mono) -> Result<(), LogError> {
+        state.release_messages();
         let mut actions = Vec::new();
         loop {
             state.core.take_actions(&mut actions);
@@ -68,6 +69,12 @@ impl Group {
     fn act(&self, state: &mut State, action: Action, now: Mono) -> Result<(), LogError> {
         let now_ns = self.ctx.now_ns();
         let subjects = &self.subjects;
+        if matches!(
+            action,
+            Action::SaveVote { .. } | Action::SavePeers(_) | Action::SaveSnapshot { .. }
+        ) {
+            state.hold_messages();
+        }
         let Some(log) = &mut state.log else { return Ok(()) };
         state.recent.apply(&action);
         match action {
@@ -97,25 +104,25 @@ impl Group {
             }
             Action::Publish { entry, round: Some(round) } => {
                 let reply = reads::reply_subject(&subjects.answers, (entry.header.term, round));
-                self.post(&mut state.outbox, &subjects.entries, &reply, entry.bytes());
+                self.post(state.out(), &subjects.entries, &reply, entry.bytes());
             }
             Action::Publish { entry, round: None } => {
                 let bytes = entry.bytes().clone();
-                self.post(&mut state.outbox, &subjects.entries, &subjects.answers, &bytes);
+                self.post(state.out(), &subjects.entries, &subjects.answers, &bytes);
             }
             Action::RequestVotes(request) => {
                 let request = request.encode();
-                self.post(&mut state.outbox, &subjects.candidates, &subjects.votes, &request);
+                self.post(state.out(), &subjects.candidates, &subjects.votes, &request);
             }
             Action::Vote { to, response } => {
-                self.post(&mut state.outbox, &to, b"", &response.encode());
+                self.post(state.out(), &to, b"", &response.encode());
             }
             Action::PreVote { to, response } => {
-                self.post(&mut state.outbox, &to, b"", &response.encode());
+                self.post(state.out(), &to, b"", &response.encode());
             }
             Action::Answer { to, response, inbox } => {
                 let inbox = inbox.map(Subjects::inbox).unwrap_or_default();
-                self.post(&mut state.outbox, &to, &inbox, &response.encode());
+                self.post(state.out(), &to, &inbox, &response.encode());
             }
             Action::Listen(inbox) => state.inbox = Some((inbox, self.listen(inbox))),
             Action::Unlisten(inbox) => {
@@ -126,7 +133,7 @@ impl Group {
             Action::SendSnapshot { to, header } => {
                 let message = log.load_snapshot()?.and_then(|snapshot| snapshot.message(header));
                 if let Some(message) = message {
-                    self.post(&mut state.outbox, &to, b"", message.bytes());
+                    self.post(state.out(), &to, b"", message.bytes());
                 }
             }
             Action::SendEntries { peer, to, first, last, term } => {
@@ -176,7 +183,7 @@ impl Group {
             let entry = state.entry(next)?;
             let bytes = entry.encode_for_catch_up(term);
             sent += bytes.len();
-            self.post(&mut state.outbox, to, b"", &bytes);
+            self.post(state.out(), to, b"", &bytes);
             next += 1;
         }
         state.core.sent(now, peer, first, next);

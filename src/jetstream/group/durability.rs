@@ -1,14 +1,35 @@
-//! Syncs the log: before each ack with `sync_interval: always`, otherwise periodically.
+//! Writes and syncs the log: before each ack with `sync_interval: always`, otherwise periodically.
+//!
+//! No thread waits for a sync of the shared log. The messages that follow a vote are held until it
+//! has ended.
 
-use super::{Group, State};
+use super::log::GroupLog;
+use super::{Group, SharedLogs, State};
 use crate::base::Mono;
+use crate::broker::{Posts, Work};
+use crate::raft::core::Position;
 use crate::raft::log::LogError;
-use crate::store::commit::{CommitError, Syncable};
+use crate::store::commit::{CommitError, CommitHandle, Syncable};
 use crate::store::stream::StoreError;
 use std::io;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-/// The commit pool's handle on a group's log.
+/// Who syncs a group's log.
+#[derive(Debug)]
+pub enum Syncs {
+    Own(CommitHandle),
+    Shared(Arc<SharedLogs>),
+}
+
+/// What a sync of the shared log covers.
+#[derive(Clone, Copy, Debug)]
+pub struct SyncRequest {
+    /// The group's count of requests.
+    number: u64,
+    last: Position,
+}
+
+/// The commit pool's handle on a group's folder.
 pub struct Syncer(pub Weak<Group>);
 
 impl Syncable for Syncer {
@@ -19,7 +40,7 @@ impl Syncable for Syncer {
             let last = state.core.last();
             state.syncing = (last.term, last.index);
             let last = state.syncs_requested;
-            let Some(log) = &mut state.log else { return Ok(last) };
+            let Some(log) = state.log.as_mut().and_then(GroupLog::folder) else { return Ok(last) };
             match log.begin_sync() {
                 Ok(batch) => (last, batch),
                 Err(LogError::Store(StoreError::Io(e))) => return Err(e),
@@ -49,17 +70,81 @@ impl Syncable for Syncer {
     }
 }
 
-impl Group {
-    pub(super) fn request_sync(&self, state: &mut State) {
-        state.syncs_requested += 1;
-        if let Some(syncs) = self.syncs.get() {
-            syncs.request(state.syncs_requested);
+/// Writes a group's entries to the shared log. It runs after all groups have handled a read, so the
+/// first one writes for all.
+#[derive(Debug)]
+pub struct Flusher(pub Weak<Group>);
+
+impl Work for Flusher {
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        let Some(group) = self.0.upgrade() else { return };
+        group.drive(posts, |state, now| {
+            let (Some((term, index)), Some(log)) = (state.unsaved.take(), &mut state.log) else {
+                return;
+            };
+            match log.flush() {
+                Ok(()) => state.core.persisted(now, term, index),
+                Err(error) => group.fail(state, &error),
+            }
+        });
+    }
+}
+
+impl State {
+    /// Where the next message goes.
+    pub(super) fn out(&mut self) -> &mut Posts {
+        self.held.last_mut().map_or(&mut self.outbox, |(_, posts)| posts)
+    }
+
+    /// Holds later messages until what was saved so far is durable, unless it is already.
+    pub(super) fn hold_messages(&mut self) {
+        if matches!(self.log, Some(GroupLog::Shared(_))) && !self.needs_sync() {
+            self.held.push((self.syncs_requested + 1, Posts::default()));
         }
     }
 
-    /// Writes new entries, and tells the core as soon as they are as durable as the configuration
-    /// wants.
+    /// Whether messages wait for a sync that is not requested yet.
+    fn needs_sync(&self) -> bool {
+        self.held.last().is_some_and(|(number, _)| *number > self.syncs_requested)
+    }
+
+    /// Moves the messages whose sync has ended to the outbox.
+    pub(super) fn release_messages(&mut self) {
+        while self.held.first().is_some_and(|(number, _)| *number <= self.syncs_ended) {
+            self.outbox.append(self.held.remove(0).1);
+            self.held.shrink_to_fit();
+        }
+    }
+}
+
+impl Group {
+    /// The log must have all entries of the core.
+    pub(super) fn request_sync(&self, state: &mut State) {
+        state.syncs_requested += 1;
+        let request = SyncRequest { number: state.syncs_requested, last: state.core.last() };
+        match &self.syncs {
+            Syncs::Own(syncs) => syncs.request(request.number),
+            Syncs::Shared(logs) => logs.request_sync(Some((self.dispatcher.group(), request))),
+        }
+    }
+
+    /// A sync of the shared log has ended.
+    pub(super) fn synced(&self, request: SyncRequest, posts: &mut Posts) {
+        self.drive(posts, |state, now| {
+            state.syncs_ended = state.syncs_ended.max(request.number);
+            state.core.persisted(now, request.last.term, request.last.index);
+        });
+    }
+
+    /// Has new entries written, and the core told as soon as they are as durable as the configuration
+    /// wants. Those that stay `unsaved` are for the [`Flusher`].
     pub(super) fn report_saved(&self, state: &mut State, now: Mono) -> Result<(), LogError> {
+        if let Syncs::Shared(_) = self.syncs {
+            if state.unsaved.take_if(|_| state.always_synced).is_some() || state.needs_sync() {
+                self.request_sync(state);
+            }
+            return Ok(());
+        }
         let Some((term, index)) = state.unsaved.take() else { return Ok(()) };
         if let Some(log) = &mut state.log {
             log.flush()?;

@@ -1,5 +1,6 @@
 //! A group's Raft subjects and the dispatch of incoming messages.
 
+use super::log::GroupLog;
 use super::{Group, State, reads};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
@@ -169,13 +170,12 @@ impl Input {
 }
 
 impl State {
-    /// Whether this input is likely to change the term, the vote or the log's mark, which are
-    /// synced at once.
+    /// Whether this input is likely to change the term, the vote or the log's mark, which a
+    /// folder syncs at once.
     pub(super) fn may_sync(&self, input: &Input) -> bool {
         let core = &self.core;
-        let marks = |entry: &AppendEntry| {
-            !entry.is_empty() && self.log.as_ref().is_some_and(|log| !log.is_marked())
-        };
+        let Some(GroupLog::Folder(log)) = &self.log else { return false };
+        let marks = |entry: &AppendEntry| !entry.is_empty() && !log.is_marked();
         match input {
             _ if !core.is_vote_saved() => true,
             Input::Live(entry, _) => {

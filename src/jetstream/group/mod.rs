@@ -11,6 +11,8 @@
 //! | `info.rs` | the `cluster` field of API responses |
 //! | `extensions.rs` | whether the leader runs the extensions |
 //! | `setup.rs` | how a group begins |
+//! | `log.rs` | a member's log, in a folder or in the shared log |
+//! | `shared_logs.rs` | the log that all groups share |
 //! | `open.rs` | opening or creating the log |
 //! | `actions.rs` | executing the core's actions |
 //! | `input.rs` | the group's subjects and incoming messages |
@@ -44,6 +46,7 @@ pub mod info;
 mod input;
 mod invariants;
 mod lifecycle;
+mod log;
 mod mailbox;
 mod memory;
 mod meta_view;
@@ -56,6 +59,7 @@ mod recent;
 pub mod requests;
 mod running;
 mod setup;
+mod shared_logs;
 mod snapshots;
 mod status;
 
@@ -68,11 +72,11 @@ pub use owner::{ApplyResult, Event, Owner};
 pub use recent::EntryCache;
 pub use running::Groups;
 pub use setup::GroupSetup;
+pub use shared_logs::SharedLogs;
 pub use status::{Health, Status};
 
 use crate::base::Mono;
 use crate::base::histogram::Underway;
-use crate::base::host::boot_id;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::common::request::CededTerm;
@@ -80,24 +84,19 @@ use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Lane, Timed};
 use crate::model::StorageType;
 use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start, TIMER_GRID};
-use crate::raft::log::{Log, LogError, Options};
+use crate::raft::log::LogError;
 use crate::raft::wire::{Batch, PeerId};
-use crate::store::commit::CommitHandle;
+use crate::store::file::layout;
 use arc_swap::ArcSwap;
-use durability::Syncer;
+use durability::{Syncer, Syncs};
 use input::{Input, Subjects};
+use log::GroupLog;
 use mailbox::Mailbox;
 use owner::{EventDispatcher, EventQueue};
 use reads::Reads;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
-
-/// The folder of all Raft logs, inside the system account's folder.
-pub const FOLDER: &str = "_js_";
-
-/// A busy log is trimmed by whole blocks, so they are smaller than those of a stream.
-const LOG_BLOCK_LEN: u64 = 2 << 20;
 
 /// A member of a group.
 #[derive(Debug)]
@@ -133,14 +132,14 @@ pub struct Group {
     ceded_meta_index: AtomicU64,
     /// An invariant has failed.
     aborted: AtomicBool,
-    syncs: OnceLock<CommitHandle>,
+    syncs: Syncs,
 }
 
 /// What the group's lock guards.
 struct State {
     core: Core,
     /// `None` once the group is closed.
-    log: Option<Log>,
+    log: Option<GroupLog>,
     always_synced: bool,
     recent: EntryCache,
     memory: Option<LogMemory>,
@@ -150,6 +149,10 @@ struct State {
     syncing: (u64, u64),
     /// Counts the requests for a sync. Indexes will not do, since a truncated log uses them again.
     syncs_requested: u64,
+    /// The last of them that a sync of the shared log has covered.
+    syncs_ended: u64,
+    /// Messages that wait for such a sync, with the number of its request.
+    held: Vec<(u64, Posts)>,
     /// When this member, as the leader, appended the entries that are not committed yet.
     uncommitted: Underway,
     /// When the log is to be synced.
@@ -193,15 +196,8 @@ impl Group {
         let env = &ctx.hub.env;
         let now = env.clock().now();
         let always_synced = ctx.options.load().sync_always && setup.storage == StorageType::File;
-        let options = Options {
-            storage: setup.storage,
-            keys: ctx.keys(&setup.name),
-            block_len_max: Some(LOG_BLOCK_LEN),
-            always_synced,
-            boot: boot_id(env),
-        };
         let account = setup.labels.get("account").unwrap_or(&system.name).clone();
-        let (mut opened, existed) = open::open(ctx, &setup, &options)?;
+        let (mut opened, existed) = open::open(node, &setup, always_synced)?;
         for finding in &opened.findings {
             ctx.hub.log.warn(format_args!("RAFT [{}] {finding}", setup.name));
         }
@@ -221,7 +217,7 @@ impl Group {
         core.set_assigned(setup.assigned);
         core.note_absent_since(node.groups.absent_since(&setup.name, now));
         if core.is_doubtful() {
-            opened.log.doubt(core.forgot_term());
+            opened.log.doubt(core.forgot_term())?;
         }
         if setup.preferred == Some(core.id()) && core.term() == 0 {
             core.campaign_first(now);
@@ -256,6 +252,8 @@ impl Group {
                     unsaved: None,
                     syncing: (0, 0),
                     syncs_requested: 0,
+                    syncs_ended: 0,
+                    held: Vec::new(),
                     uncommitted: Underway::default(),
                     sync_at: None,
                     outbox: Posts::default(),
@@ -276,12 +274,13 @@ impl Group {
             ceded_meta_index: AtomicU64::new(0),
             progressed,
             aborted: AtomicBool::new(false),
-            syncs: OnceLock::new(),
+            syncs: match node.shared_logs() {
+                Some(shared) => Syncs::Shared(shared.clone()),
+                None => Syncs::Own(ctx.commits.join(Arc::new(Syncer(me.clone())))),
+            },
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&group) as _;
         group.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
-        let syncer = Arc::new(Syncer(Arc::downgrade(&group)));
-        group.syncs.get_or_init(|| ctx.commits.join(syncer));
         let subs = group.subjects.all().map(|(subject, sid)| group.subscribe(&subject, sid));
         group.state.lock().subs = subs.to_vec();
         node.groups.add(&group);
@@ -295,10 +294,9 @@ impl Group {
         self.ctx.deadlines.set(Arc::<Self>::downgrade(self), Mono(0));
     }
 
-    /// The folder of a group's log.
+    /// The folder of a group's log, unless that is shared.
     pub fn dir(ctx: &Context, name: &str) -> PathBuf {
-        let system = ctx.system.as_ref().map_or("$SYS", |system| &system.name);
-        ctx.dir.join(system).join(FOLDER).join(name)
+        ctx.system_dir().join(layout::GROUPS).join(name)
     }
 
     fn endpoint(&self) -> &Arc<Endpoint> {
@@ -317,7 +315,10 @@ impl Group {
         if let Err(error) = executed {
             self.fail(&mut state, &error);
         }
-        if state.events.begin() {
+        if state.unsaved.is_some() {
+            // The owner gets its events afterwards, so that its state is not ahead of the log.
+            posts.later(self.dispatcher.flusher());
+        } else if state.events.begin() {
             posts.later(self.dispatcher.clone());
         }
         self.arm(&mut state, now);
@@ -357,7 +358,7 @@ impl Group {
     }
 
     /// Unregisters the group, unsubscribes, and returns the log.
-    fn close(&self, state: &mut State) -> Option<Log> {
+    fn close(&self, state: &mut State) -> Option<GroupLog> {
         if let Some(node) = self.node.upgrade() {
             node.groups.remove(self);
         }
@@ -366,7 +367,8 @@ impl Group {
             self.unsubscribe(&sub);
         }
         state.recent = EntryCache::default();
-        state.memory = None;
+        (state.memory, state.unsaved) = (None, None);
+        state.held.clear();
         state.log.take()
     }
 
@@ -467,7 +469,7 @@ impl Group {
         self.step_down(None);
         self.save_at_end();
         let log = self.close(&mut self.state.lock());
-        if let Some(Err(e)) = log.map(Log::stop) {
+        if let Some(Err(e)) = log.map(GroupLog::stop) {
             self.ctx.hub.log.error(format_args!("RAFT [{}] Error stopping: {e}", self.name));
         }
     }
@@ -475,7 +477,7 @@ impl Group {
     /// Closes the member and deletes its log. Blocks.
     pub fn delete(&self) {
         let log = self.close(&mut self.state.lock());
-        if let Some(Err(e)) = log.map(Log::delete) {
+        if let Some(Err(e)) = log.map(GroupLog::delete) {
             self.ctx.hub.log.warn(format_args!("RAFT [{}] Error deleting: {e}", self.name));
         }
     }

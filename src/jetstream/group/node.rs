@@ -3,7 +3,7 @@
 
 use super::read_index::Rounds;
 use super::requests::Inboxes;
-use super::{Group, Groups};
+use super::{Group, Groups, SharedLogs};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Post, Posts, Subscription, service};
 use crate::jetstream::common::account::AccountContext;
@@ -34,6 +34,7 @@ pub struct Node {
     /// The state of the meta group. Only the `meta` room changes it.
     pub(in crate::jetstream) meta: Mutex<MetaState>,
     pub(super) meta_group: OnceLock<Arc<Group>>,
+    pub(super) shared_logs: OnceLock<Arc<SharedLogs>>,
     pub(super) inboxes: Inboxes,
     pub(super) read_rounds: Rounds,
     /// What this server does as the leader of migrating groups, by their names.
@@ -56,6 +57,7 @@ impl Node {
             groups: Groups::default(),
             meta: Mutex::new(Rank::Cluster, MetaState::default()),
             meta_group: OnceLock::new(),
+            shared_logs: OnceLock::new(),
             inboxes: Inboxes::default(),
             read_rounds: Rounds::default(),
             migrations: Mutex::new(Rank::Leaf, BTreeMap::new()),

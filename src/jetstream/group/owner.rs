@@ -1,6 +1,7 @@
 //! Delivers a group's events to its owner: a stream, a consumer or the meta layer.
 
 use super::actions::Sender;
+use super::durability::Flusher;
 use super::invariants::checked;
 use super::{Drain, Group, HandOver, State};
 use crate::base::limits::LONG_STEP_TIME;
@@ -250,6 +251,7 @@ impl State {
 pub struct EventDispatcher {
     group: Weak<Group>,
     sender: Arc<Sender>,
+    flusher: Arc<Flusher>,
     /// Until when events stay off connections' threads; see [`crate::base::Mono`]. One route carries
     /// the traffic of all groups, and nobody reads it while its thread applies an event.
     in_tasks_until: AtomicU64,
@@ -257,8 +259,8 @@ pub struct EventDispatcher {
 
 impl EventDispatcher {
     pub fn new(group: &Weak<Group>) -> Arc<Self> {
-        let sender = Arc::new(Sender(group.clone()));
-        Arc::new(Self { group: group.clone(), sender, in_tasks_until: AtomicU64::new(0) })
+        let (sender, flusher) = (Arc::new(Sender(group.clone())), Arc::new(Flusher(group.clone())));
+        Arc::new(Self { group: group.clone(), sender, flusher, in_tasks_until: AtomicU64::new(0) })
     }
 
     pub fn group(&self) -> Weak<Group> {
@@ -267,6 +269,10 @@ impl EventDispatcher {
 
     pub fn sender(&self) -> Arc<Sender> {
         self.sender.clone()
+    }
+
+    pub fn flusher(&self) -> Arc<Flusher> {
+        self.flusher.clone()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Log compaction: replaces applied entries with a snapshot of the owner's state.
 
+use super::log::GroupLog;
 use super::{Group, Owner};
 use crate::base::limits::SHORT_LOG_BYTES;
 use crate::raft::core::{Checkpoint, Snapshot};
@@ -26,9 +27,9 @@ impl Group {
             let held = state.core.applied().saturating_sub(state.core.snapshot().index);
             let last = state.snapshot_at;
             let is_busy = || last.is_some_and(|at| self.ctx.now_ns().abs_diff(at) < BUSY_NS);
-            let is_full = |log: &mut Log| match log.bytes() {
+            let is_full = |log: &mut GroupLog| match log.bytes() {
                 size if is_short && !log.is_in_files() => size >= SHORT_LOG_BYTES as u64,
-                size if size < bytes => false,
+                size if size < bytes => log.is_crowded(),
                 size => size / BUSY_GROWTH >= bytes || !log.is_in_files() || !is_busy(),
             };
             let is_early = || self.ctx.hub.env.buggify("early snapshot");
@@ -46,7 +47,7 @@ impl Group {
         };
         let (group, waits) = (self.clone(), owner.waits_for_snapshots());
         let write = move || {
-            if let Err(e) = group.write_snapshot(&*owner, &checkpoint, &writer, data) {
+            if let Err(e) = group.write_snapshot(&*owner, &checkpoint, writer.as_ref(), data) {
                 group.state.lock().core.abort_snapshot(&checkpoint);
                 let log = &group.ctx.hub.log;
                 log.warn(format_args!("RAFT [{}] Snapshot was not written: {e}", group.name));
@@ -60,9 +61,10 @@ impl Group {
         self.state.lock().log.as_ref()?.load_snapshot().ok()?
     }
 
-    fn begin_snapshot(&self, force: bool) -> Option<(Checkpoint, SnapshotWriter)> {
+    /// Only a folder has a writer.
+    fn begin_snapshot(&self, force: bool) -> Option<(Checkpoint, Option<SnapshotWriter>)> {
         let mut state = self.state.lock();
-        let writer = state.log.as_mut()?.snapshot_writer();
+        let writer = state.log.as_mut()?.folder().map(Log::snapshot_writer);
         let checkpoint = state.core.begin_snapshot(force).ok()?;
         Some((checkpoint, writer))
     }
@@ -72,7 +74,7 @@ impl Group {
         &self,
         owner: &dyn Owner,
         checkpoint: &Checkpoint,
-        writer: &SnapshotWriter,
+        writer: Option<&SnapshotWriter>,
         data: Vec<u8>,
     ) -> Result<(), LogError> {
         let clock = self.ctx.hub.env.clock();
@@ -81,12 +83,21 @@ impl Group {
         owner.save().map_err(StoreError::Io)?;
         let Checkpoint { end, peers, .. } = checkpoint;
         let (term, index) = (end.term, end.index);
-        writer.write(&Snapshot { term, index, peers: peers.clone(), data: data.into() })?;
+        let snapshot = Snapshot { term, index, peers: peers.clone(), data: data.into() };
+        writer.map_or(Ok(()), |writer| writer.write(&snapshot))?;
         let mut state = self.state.lock();
         let wanted = state.core.finish_snapshot(checkpoint);
         state.snapshot_at = Some(self.ctx.now_ns());
         state.snapshot_took = clock.now().since(begun);
-        match &mut state.log {
+        let Some(writer) = writer else {
+            // No sync is needed: the shared log loses the entries only after it has the snapshot.
+            if let Some(log) = state.log.as_mut().filter(|_| wanted) {
+                log.save_snapshot(&snapshot, true, self.ctx.now_ns())?;
+            }
+            state.count_memory();
+            return Ok(());
+        };
+        match state.log.as_mut().and_then(GroupLog::folder) {
             Some(log) if wanted => log.name_snapshot(writer, *end)?,
             _ => return Ok(writer.discard()?),
         }
@@ -94,7 +105,7 @@ impl Group {
         drop(state);
         writer.sync()?;
         let mut state = self.state.lock();
-        let removed = state.log.as_mut().map(|log| log.trim(*end));
+        let removed = state.log.as_mut().and_then(GroupLog::folder).map(|log| log.trim(*end));
         state.count_memory();
         drop(state);
         removed.transpose().map(drop)
@@ -105,7 +116,7 @@ impl Group {
         let Some(owner) = self.owner.upgrade() else { return };
         let Some((checkpoint, writer)) = self.begin_snapshot(true) else { return };
         let written = match owner.snapshot() {
-            Some(data) => self.write_snapshot(&*owner, &checkpoint, &writer, data),
+            Some(data) => self.write_snapshot(&*owner, &checkpoint, writer.as_ref(), data),
             None => Ok(()),
         };
         if let Err(e) = written {

@@ -65,7 +65,7 @@ impl Cluster {
             // Stop at once: the two logs are unrelated, and this server must not win an election in
             // the hub's group with its own.
             group.stop();
-            if let Err(e) = self.assets.set_aside(&group.account, &Group::dir(&self.ctx, META)) {
+            if let Err(e) = self.assets.discard_log(&group.account, META, false) {
                 self.ctx
                     .hub
                     .log

@@ -121,6 +121,7 @@ impl Cluster {
         };
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         self.assets.mark_for_adoption();
+        self.node.open_logs()?;
         let group = Group::start(&self.node, setup, owner)?;
         self.observe_hub(&group);
         let status = group.status();
@@ -154,6 +155,9 @@ impl Cluster {
 
     /// Runs migrations and upkeep, forever.
     pub async fn run(self: Arc<Self>) {
+        if let Some(shared) = self.node.shared_logs() {
+            self.ctx.tasks.spawn_abortable(shared.clone().run());
+        }
         tokio::join!(self.assets.clone().run(), self.run_upkeep(), self.time_out_confirmation());
     }
 

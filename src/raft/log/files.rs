@@ -163,7 +163,12 @@ impl Trust {
     /// Reads the file; `None` if it is missing or damaged.
     pub fn read(fs: &dyn Fs, dir: &Path, hash: &KeyedHash) -> Result<Option<Self>, FileError> {
         let bytes = read_if_there(fs, &dir.join(TRUST))?.unwrap_or_default();
-        Ok(verified(&bytes, hash).and_then(Self::decode))
+        Ok(Self::verified(&bytes, hash))
+    }
+
+    /// Decodes the content of the file; `None` if it is damaged.
+    pub fn verified(bytes: &[u8], hash: &KeyedHash) -> Option<Self> {
+        verified(bytes, hash).and_then(Self::decode)
     }
 
     fn decode(mut content: Cursor<'_>) -> Option<Self> {

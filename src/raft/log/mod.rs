@@ -17,10 +17,14 @@
 //! doubtful ([`Saved::doubtful`]). The mark survives restarts until [`Log::trust`].
 //!
 //! A memory log uses the same directory, but keeps no entries or snapshots across restarts.
+//!
+//! [`SharedLog`] holds the same inside one log for all groups, and [`Layout`] converts between the two.
 
 mod files;
+mod shared;
 mod snapshots;
 
+pub use shared::{Layout, Note, SharedLog};
 pub use snapshots::{Writer as SnapshotWriter, decode as decode_snapshot};
 
 use crate::base::Env;
@@ -32,15 +36,19 @@ use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
 use crate::store::file::hash::KeyedHash;
 use crate::store::file::layout;
-use crate::store::file::recover::Remedy;
+use crate::store::file::recover::{RecoverError, Remedy};
 use crate::store::file::repair::Fix;
 use crate::store::file::store::{self, FileStore, OpenError, SyncBatch};
 use crate::store::memory::MemoryStore;
 use crate::store::stream::{NewMessage, StoreError, StoredMessage, StreamStore};
 use bytes::Bytes;
 use files::Trust;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// A busy log is trimmed by whole blocks, so they are smaller than those of a stream.
+pub const BLOCK_LEN: u64 = 2 << 20;
 
 /// Why a log cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +77,18 @@ pub enum LogError {
 }
 
 impl LogError {
+    /// Whether the files are at fault, rather than the system or the configured key.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Open(OpenError::Recover(RecoverError::File(e))) => e.is_not_found(),
+            Self::Open(OpenError::Build(_) | OpenError::Convert(_)) | Self::File(_) => false,
+            Self::Open(OpenError::Store(StoreError::Io(e))) | Self::Store(StoreError::Io(e)) => {
+                matches!(e.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData)
+            }
+            _ => true,
+        }
+    }
+
     /// The operating system's error, if that is the cause.
     pub fn io(&self) -> Option<&std::io::Error> {
         match self {
@@ -125,15 +145,21 @@ pub enum Finding {
     /// `trust.idx`, which detects lost entries, is itself damaged.
     #[error("{}: corrupt", .0.display())]
     Trust(PathBuf),
+    /// The snapshot in the shared log is unreadable.
+    #[error("snapshot corrupt")]
+    SharedSnapshot,
+    /// The shared log has lost records that may have been this group's.
+    #[error("the shared log is damaged, and may lack records of this group")]
+    SharedRecords,
     /// Term and vote are lost.
     #[error("term and vote are lost")]
     Vote,
 }
 
 /// An opened log.
-pub struct Opened {
+pub struct Opened<L = Log> {
     /// The log.
-    pub log: Log,
+    pub log: L,
     /// The persisted state, for the core.
     pub saved: Saved,
     /// The snapshot that the owner starts from.
@@ -142,12 +168,34 @@ pub struct Opened {
     pub findings: Vec<Finding>,
 }
 
+impl<L> Opened<L> {
+    /// The same with the log in another type.
+    pub fn map<M>(self, wrap: impl FnOnce(L) -> M) -> Opened<M> {
+        let Self { log, saved, snapshot, findings } = self;
+        Opened { log: wrap(log), saved, snapshot, findings }
+    }
+}
+
 enum Entries {
     File(Box<FileStore>),
     Memory(Box<MemoryStore>),
 }
 
 impl Entries {
+    fn open(
+        env: &Env,
+        dir: &Path,
+        options: &Options,
+        now_ns: i64,
+        findings: &mut Vec<Finding>,
+    ) -> Result<Self, LogError> {
+        if options.storage == StorageType::File {
+            return open_entries(env, dir, options, now_ns, findings).map(Self::File);
+        }
+        snapshots::remove_all(env.fs(), dir)?;
+        Ok(Self::Memory(Box::new(MemoryStore::new(env, &config(dir, options.storage))?)))
+    }
+
     fn store(&mut self) -> &mut dyn StreamStore {
         match self {
             Self::File(store) => &mut **store,
@@ -205,29 +253,59 @@ impl Log {
         Ok(files::save_all(env.fs(), dir, &both)?)
     }
 
+    /// Creates the directory of a log that was kept elsewhere, and opens it for its entries.
+    fn restore(
+        env: &Env,
+        dir: &Path,
+        info: FileStreamInfo,
+        trust: &Trust,
+        options: &Options,
+        now_ns: i64,
+    ) -> Result<Self, LogError> {
+        Self::create(env, dir, info, &trust.peers, options, now_ns)?;
+        let entries = Entries::open(env, dir, options, now_ns, &mut Vec::new())?;
+        let mut log = Self { trust: trust.clone(), ..Self::new(env, dir, entries) };
+        log.save_vote(trust.vote.0, trust.vote.1)?;
+        Ok(log)
+    }
+
+    fn new(env: &Env, dir: &Path, entries: Entries) -> Self {
+        Self {
+            env: env.clone(),
+            dir: dir.to_owned(),
+            hash: KeyedHash::named(&dir.file_name().unwrap_or_default().to_string_lossy()),
+            entries,
+            base: Position::default(),
+            trust: Trust::default(),
+            marked: false,
+            writers: 0,
+            message: StoredMessage::default(),
+        }
+    }
+
     /// Opens the directory of a group. Damage is set aside and reported.
     ///
     /// # Errors
     /// If the files cannot be read at all, or none lists the members.
     pub fn open(env: &Env, dir: &Path, options: &Options, now_ns: i64) -> Result<Opened, LogError> {
-        let mut findings = Vec::new();
-        let fs = env.fs();
-        let hash = KeyedHash::named(&config(dir, options.storage).name);
-        let mut entries = match options.storage {
-            StorageType::File => {
-                Entries::File(open_entries(env, dir, options, now_ns, &mut findings)?)
-            }
-            StorageType::Memory => {
-                snapshots::remove_all(fs, dir)?;
-                Entries::Memory(Box::new(MemoryStore::new(env, &config(dir, options.storage))?))
-            }
-        };
-        let snapshot = snapshots::newest(fs, dir, &hash, &mut findings)?;
+        let mut opened = Self::read(env, dir, options, now_ns)?;
+        if opened.saved.doubtful {
+            opened.log.mark()?;
+        }
+        Ok(opened)
+    }
+
+    /// Like [`Log::open`], but does not save the doubt.
+    fn read(env: &Env, dir: &Path, options: &Options, now_ns: i64) -> Result<Opened, LogError> {
+        let (fs, mut findings) = (env.fs(), Vec::new());
+        let mut log = Self::new(env, dir, Entries::open(env, dir, options, now_ns, &mut findings)?);
+        let Self { entries, hash, .. } = &mut log;
+        let snapshot = snapshots::newest(fs, dir, hash, &mut findings)?;
         let base = snapshot.as_ref().map_or(Position::default(), |snapshot| Position {
             term: snapshot.term,
             index: snapshot.index,
         });
-        let before = Trust::read(fs, dir, &hash)?;
+        let before = Trust::read(fs, dir, hash)?;
         let trust = dir.join(files::TRUST);
         if before.is_none() && fs.metadata(&trust).is_ok() {
             findings.push(Finding::Trust(trust));
@@ -237,19 +315,9 @@ impl Log {
             entries.store().stop()?;
             let kept = set_aside(env, dir)?;
             findings.push(Finding::Gap { first, snapshot: base.index, kept });
-            entries = Entries::File(open_entries(env, dir, options, now_ns, &mut findings)?);
+            *entries = Entries::open(env, dir, options, now_ns, &mut findings)?;
         }
-        let mut log = Self {
-            env: env.clone(),
-            dir: dir.to_owned(),
-            hash,
-            entries,
-            base,
-            trust: Trust::default(),
-            marked: false,
-            writers: 0,
-            message: StoredMessage::default(),
-        };
+        log.base = base;
         let mut saved = log.read_entries(options, now_ns, &mut findings)?;
         let has_data = saved.terms.last().index > 0;
         let vote = files::read_vote(fs, dir, before.as_ref())?;
@@ -269,11 +337,7 @@ impl Log {
             Some(snapshot) => snapshot.peers.clone(),
             None => files::read_peers(fs, dir, before.as_ref())?.unwrap_or_default(),
         };
-        let known =
-            |entry: &AppendEntry| entry.entries().any(|entry| entry.kind == EntryKind::PeerState);
-        if saved.peers.peers.is_empty() && !saved.changes.iter().any(known) {
-            return Err(LogError::NoPeers);
-        }
+        check_members(&saved)?;
         let last = saved.terms.last().index;
         saved.doubtful = lost || is_doubtful(before.as_ref(), options, last, &mut findings);
         saved.forgot_term = before.as_ref().is_some_and(|before| before.forgot_term);
@@ -287,9 +351,6 @@ impl Log {
             last: 0,
             peers: files::read_peers(fs, dir, before.as_ref())?.unwrap_or_default(),
         };
-        if saved.doubtful {
-            log.mark()?;
-        }
         Ok(Opened { log, saved, snapshot, findings })
     }
 
@@ -328,22 +389,8 @@ impl Log {
             self.entries.store().compact(next)?;
         }
         for index in next..=state.last_seq {
-            let follows = |entry: &AppendEntry| {
-                let last = saved.terms.last();
-                entry.index() == index && !entry.is_empty() && entry.header.term >= last.term
-            };
-            match self.load(index) {
-                Ok(entry) if follows(&entry) => {
-                    saved.terms.push(entry.header.term);
-                    saved.commit = saved.commit.max(entry.header.commit);
-                    let changes = |kind| {
-                        use EntryKind::{AddPeer, PeerState, RemovePeer};
-                        matches!(kind, PeerState | AddPeer | RemovePeer)
-                    };
-                    if entry.entries().any(|entry| changes(entry.kind)) {
-                        saved.changes.push(entry);
-                    }
-                }
+            match self.load(index).map(|entry| add_entry(&mut saved, entry)) {
+                Ok(true) => {}
                 Err(LogError::Store(e @ (StoreError::Io(_) | StoreError::BadMessage(_)))) => {
                     return Err(e.into());
                 }
@@ -618,10 +665,35 @@ impl Log {
         }
         match fs.remove_dir_all(&leftover) {
             // A sweep of the logs' folder removes leftovers, too.
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
             removed => Ok(removed.map_err(FileError::io(&leftover))?),
         }
     }
+}
+
+/// Notes an entry that was read, if it is the next one.
+fn add_entry(saved: &mut Saved, entry: AppendEntry) -> bool {
+    use EntryKind::{AddPeer, PeerState, RemovePeer};
+    let last = saved.terms.last();
+    if entry.index() != last.index + 1 || entry.is_empty() || entry.header.term < last.term {
+        return false;
+    }
+    saved.terms.push(entry.header.term);
+    saved.commit = saved.commit.max(entry.header.commit);
+    if entry.entries().any(|entry| matches!(entry.kind, PeerState | AddPeer | RemovePeer)) {
+        saved.changes.push(entry);
+    }
+    true
+}
+
+/// Fails if nothing lists the members.
+fn check_members(saved: &Saved) -> Result<(), LogError> {
+    let known =
+        |entry: &AppendEntry| entry.entries().any(|entry| entry.kind == EntryKind::PeerState);
+    if saved.peers.peers.is_empty() && !saved.changes.iter().any(known) {
+        return Err(LogError::NoPeers);
+    }
+    Ok(())
 }
 
 /// Whether a log that ends at `last` may lack acked entries. `before` is the content of `trust.idx`

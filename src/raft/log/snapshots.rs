@@ -35,7 +35,7 @@ fn end_of(path: &Path) -> Option<Position> {
     (name(end) == found).then_some(end)
 }
 
-fn encode(snapshot: &Snapshot, hash: &KeyedHash) -> Vec<u8> {
+pub fn encode(snapshot: &Snapshot, hash: &KeyedHash) -> Vec<u8> {
     let peers = snapshot.peers.encode();
     let len = u32::try_from(peers.len()).expect("a group has few members");
     let mut out = Vec::with_capacity(20 + peers.len() + snapshot.data.len() + HASH_LEN);
@@ -197,7 +197,8 @@ pub fn remove_all(fs: &dyn Fs, dir: &Path) -> Result<(), FileError> {
     fs.create_dir_all(&folder).map_err(FileError::io(&folder))
 }
 
-fn gone(removed: io::Result<()>) -> io::Result<()> {
+/// Takes a missing file for a removed one.
+pub fn gone(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,

@@ -15,7 +15,7 @@ use data_encoding::BASE64;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::fmt;
-use std::io::{BufRead, ErrorKind, Read, Write};
+use std::io::{BufRead, Read, Write};
 use std::path::Path;
 
 /// Longest message as JSON, bytes: the largest record in base64, and room for the other fields.
@@ -148,16 +148,7 @@ pub(super) fn run(
 fn lock(env: &Env, dir: &Path) -> Result<Option<DirLock>, String> {
     let in_store = dir.parent().is_some_and(|parent| parent.ends_with(layout::STREAMS));
     let Some(store) = dir.ancestors().nth(3).filter(|_| in_store) else { return Ok(None) };
-    let path = store.display();
-    match env.fs().lock_dir(store, Sharing::Shared) {
-        Ok(lock) => return Ok(Some(lock)),
-        Err(e) if e.kind() == ErrorKind::WouldBlock => {
-            return Err(format!("{path}: in use by a server; stop it first"));
-        }
-        Err(e) if e.kind() == ErrorKind::NotFound => {}
-        Err(e) => env.print_error(&format!("nats-server: {path}: not locked: {}\n", reason(&e))),
-    }
-    Ok(None)
+    super::lock(env, store, Sharing::Shared)
 }
 
 /// A stream's information, as `nats stream info -j` prints it and a backup has it.

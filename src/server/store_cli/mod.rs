@@ -1,8 +1,9 @@
-//! `nats-server store` inspects store directories and creates new ones, without a server. It never
-//! writes to an existing one.
+//! `nats-server store` inspects store directories and creates new ones, without a server. Only
+//! `export` writes to an existing one.
 
 mod check;
 mod dump;
+mod export;
 mod find;
 mod load;
 mod objects;
@@ -14,11 +15,12 @@ mod text;
 mod trouble_tests;
 
 use crate::base::Env;
-use crate::base::fs::reason;
+use crate::base::fs::{DirLock, Sharing, reason};
 use crate::config::Secret;
 use crate::config::jetstream::StoreCipher;
 use crate::store::file::crypt::KeyRing;
 use std::io::{self, BufRead, ErrorKind, Write};
+use std::path::Path;
 
 /// What `nats-server store` alone prints.
 const USAGE: &str = "\
@@ -27,6 +29,7 @@ Usage: nats-server store check DIR [--json] [--config FILE]
                               [--salvage] [--config FILE]
        nats-server store load STREAM_DIR --stream CONFIG.json [--last SEQ] [--empty]
                               [--config FILE]
+       nats-server store export DIR [--config FILE]
 
 check  Verifies every record and says what is there, what is damaged, and what recovery would
        do about it. DIR is a configured store_dir, the jetstream folder in it, an account's,
@@ -43,13 +46,15 @@ load   Makes STREAM_DIR, which must not exist, from such lines on standard input
        Limits of the configuration are not looked at: the server applies them when it starts.
        Exits with 2, and nothing is left, when a line is no message, or when there is none,
        unless --empty says that this is meant.
+export Gives the Raft logs in the store_dir DIR upstream's layout, after a server with
+       raft_log: shared has ended without a clean stop. Run it as that server's user.
 
 Encrypted stores: --config FILE reads keys and cipher from the server's configuration; else
 NATS_STORE_KEY, NATS_STORE_OLD_KEY and NATS_STORE_CIPHER (chacha or aes) are used. The account's
 name is part of every key: STREAM_DIR is then .../ACCOUNT/streams/NAME.
 
-Run dump and load while no server uses the store; load refuses one that is locked. check looks
-again at what seems damaged while files change.
+Run dump, load and export while no server uses the store; the last two refuse one that is locked.
+check looks again at what seems damaged while files change.
 ";
 
 /// Exit status: everything is sound.
@@ -85,6 +90,7 @@ fn run_verb(
         "check" => (&["json"], &["config"]),
         "dump" => (&["salvage"], &["config", "from", "to", "subject"]),
         "load" => (&["empty"], &["config", "stream", "last"]),
+        "export" => (&[], &["config"]),
         "help" | "-h" | "-help" | "--help" => return help(out),
         _ => return Err(format!("unknown command: store {verb}\n\n{USAGE}")),
     };
@@ -92,8 +98,23 @@ fn run_verb(
     match &verb[..] {
         "check" => check::run(env, &args, out),
         "dump" => dump::run(env, &args, out),
+        "export" => export::run(env, &args, out),
         _ => load::run(env, &args, input, out),
     }
+}
+
+/// Keeps servers out of a store.
+fn lock(env: &Env, store: &Path, sharing: Sharing) -> Result<Option<DirLock>, String> {
+    let path = store.display();
+    match env.fs().lock_dir(store, sharing) {
+        Ok(lock) => return Ok(Some(lock)),
+        Err(e) if e.kind() == ErrorKind::WouldBlock => {
+            return Err(format!("{path}: in use by a server; stop it first"));
+        }
+        Err(e) if e.kind() == ErrorKind::NotFound => {}
+        Err(e) => env.print_error(&format!("nats-server: {path}: not locked: {}\n", reason(&e))),
+    }
+    Ok(None)
 }
 
 fn help(out: &mut dyn Write) -> Result<u8, String> {

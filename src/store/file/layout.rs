@@ -22,6 +22,14 @@ use std::path::{Path, PathBuf};
 pub const STREAMS: &str = "streams";
 /// Folder of a stream's blocks and indexes.
 pub const MESSAGES: &str = "msgs";
+/// Folder of the system account with a folder for each Raft group.
+pub const GROUPS: &str = "_js_";
+/// Folder of the system account with the log that all Raft groups share.
+pub const SHARED_LOG: &str = "_wal_";
+/// Folder of an account with orphans and damaged logs, for an operator to look at.
+pub const SET_ASIDE: &str = "set_aside";
+/// All that the server keeps in an account's folder.
+pub const IN_ACCOUNT: [&str; 5] = [STREAMS, GROUPS, SHARED_LOG, SET_ASIDE, "adopt"];
 /// Folder that replaces [`MESSAGES`] once it holds a block.
 pub const NEW_MESSAGES: &str = "__new_msgs__";
 /// Folder with purged messages that are not removed yet.
@@ -132,9 +140,9 @@ pub fn is_asset_name(name: &str) -> bool {
 /// Whether an account of this name has a folder to itself inside the store. A name with slashes
 /// makes nested folders, which must not be those that the server keeps in an account's folder.
 pub fn is_account_name(name: &str) -> bool {
-    const OWN: [&str; 4] = [STREAMS, "_js_", "set_aside", "adopt"];
     let is_folder = |part: &str| !["", ".", ".."].contains(&part) && !part.contains('\0');
-    name.split('/').all(is_folder) && !name.split('/').skip(1).any(|part| OWN.contains(&part))
+    name.split('/').all(is_folder)
+        && !name.split('/').skip(1).any(|part| IN_ACCOUNT.contains(&part))
 }
 
 /// The asset name of a consumer, which its key file belongs to.

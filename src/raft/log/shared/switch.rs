@@ -1,0 +1,263 @@
+//! Switches a store between a folder for each group and the shared log.
+//!
+//! | `_js_` is | the logs are in |
+//! | --- | --- |
+//! | a folder | it; `_wal_` is a leftover |
+//! | a file, the *fence* | `_wal_` |
+//! | missing | `_wal_`, if that exists: a switch was interrupted |
+//!
+//! Without `_js_`, upstream's server would delete all streams as orphans. With the fence it refuses
+//! to start. Either form is complete and synced before one step exchanges the folder and the fence.
+
+use crate::base::Env;
+use crate::base::fs::Fs;
+use crate::raft::log::snapshots::gone;
+use crate::raft::log::{Finding, LogError};
+use crate::store::file::crypt::KeyRing;
+use crate::store::file::files::FileError;
+use crate::store::file::layout::{GROUPS, SET_ASIDE, SHARED_LOG};
+use crate::store::wal::{self, SEGMENT_LEN, Wal};
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const FENCE: &str = "\
+The Raft logs of this server are in the folder _wal_, which only nats-server-rs can read.
+To start another server on this store, first run `nats-server store export DIR` of nats-server-rs,
+or start and stop that server. Do not remove this file: upstream's server would delete all streams.
+";
+/// In `_wal_`: holds what is about to become `_js_`, and afterwards what that was.
+const SCRATCH: &str = "switch";
+
+/// What a group's owner keeps with its log. The number is its slot in the shared log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Note {
+    /// Which stream or consumer the log belongs to.
+    Identity = 3,
+    /// Which history the meta log continues.
+    History = 4,
+}
+
+impl Note {
+    pub(super) const ALL: [Self; 2] = [Self::Identity, Self::History];
+
+    /// Its file in a group's folder.
+    pub const fn file(self) -> &'static str {
+        match self {
+            Self::Identity => "identity.idx",
+            Self::History => "history.idx",
+        }
+    }
+}
+
+/// The Raft logs of a store. All methods block, and fail on I/O errors and wrong keys.
+pub struct Layout<'a> {
+    /// The machine.
+    pub env: &'a Env,
+    /// The system account's folder.
+    pub dir: PathBuf,
+    /// The machine's current boot id.
+    pub boot: Option<[u8; 16]>,
+    /// The keys for the files of a named owner.
+    pub keys: &'a dyn Fn(&str) -> Option<Arc<KeyRing>>,
+    /// Hears of damage.
+    pub warn: &'a dyn Fn(fmt::Arguments<'_>),
+}
+
+impl Layout<'_> {
+    /// Whether this is a folder; `None` if it does not exist.
+    fn is_folder(&self, name: &str) -> Result<Option<bool>, FileError> {
+        let path = self.dir.join(name);
+        match self.env.fs().metadata(&path) {
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
+            found => Ok(Some(found.map_err(FileError::io(&path))?.is_dir)),
+        }
+    }
+
+    /// Opens the shared log, and moves the groups' folders into it. [`Layout::tidy_up`] removes them.
+    pub fn open_shared(&self, always_synced: bool) -> Result<Arc<Wal>, LogError> {
+        let (fs, has_folders) = (self.env.fs(), self.is_folder(GROUPS)?);
+        if has_folders == Some(true) {
+            self.remove_shared()?;
+        }
+        let wal = self.open_wal(always_synced)?;
+        if has_folders == Some(false) {
+            return Ok(wal);
+        }
+        let damaged = if has_folders.is_some() { self.import(&wal)? } else { Vec::new() };
+        wal.sync()?;
+        let staged = self.stage()?;
+        fs.replace(&staged, FENCE.as_bytes(), 0).map_err(FileError::io(&staged))?;
+        let folders = self.switch_to(&staged)?;
+        for name in damaged {
+            let kept = self.place_aside(&name)?;
+            fs.rename(&folders.join(&name), &kept).map_err(FileError::io(&kept))?;
+            (self.warn)(format_args!(
+                "RAFT [{name}] The damaged log is kept in {}",
+                kept.display()
+            ));
+        }
+        Ok(wal)
+    }
+
+    /// Makes sure that each group has its folder. Returns how many it took from a shared log, if
+    /// there was one.
+    pub fn restore_folders(&self) -> Result<Option<usize>, LogError> {
+        match (self.is_folder(GROUPS)?, self.is_folder(SHARED_LOG)?) {
+            (Some(true) | None, None) => Ok(None),
+            (Some(true), Some(_)) => Ok(self.remove_shared().map(|()| None)?),
+            // Nothing is acknowledged meanwhile, so a power cut casts no doubt.
+            _ => self.export(&self.open_wal(true)?).map(Some),
+        }
+    }
+
+    /// Closes the shared log, and replaces it by a folder for each group. Returns their number.
+    pub fn export(&self, wal: &Arc<Wal>) -> Result<usize, LogError> {
+        wal.close()?;
+        let (fs, staged, names) = (self.env.fs(), self.stage()?, wal.names());
+        let write = || {
+            fs.create_dir_all(&staged).map_err(FileError::io(&staged))?;
+            names.iter().try_for_each(|name| self.export_or_warn(wal, name, &staged.join(name)))?;
+            Ok(fs.sync_tree(&staged).map_err(FileError::io(&staged))?)
+        };
+        // The unfinished folders may be what fills the disk.
+        write().inspect_err(|_: &LogError| _ = self.tidy_up())?;
+        self.switch_to(&staged)?;
+        self.remove_shared()?;
+        Ok(names.len())
+    }
+
+    /// Moves a group's log out of the shared one into a folder of `set_aside`, which it returns.
+    pub fn set_aside(&self, wal: &Arc<Wal>, name: &str) -> Result<PathBuf, LogError> {
+        let (fs, kept) = (self.env.fs(), self.place_aside(name)?);
+        self.export_or_warn(wal, name, &kept)?;
+        let sync_names = |()| kept.ancestors().skip(1).take(2).try_for_each(|dir| fs.sync_dir(dir));
+        fs.sync_tree(&kept).and_then(sync_names).map_err(FileError::io(&kept))?;
+        wal.delete(name)?;
+        Ok(kept)
+    }
+
+    /// Removes what a switch has left. It must not run during another one.
+    pub fn tidy_up(&self) -> Result<(), FileError> {
+        let scratch = self.dir.join(SHARED_LOG).join(SCRATCH);
+        gone(self.env.fs().remove_dir_all(&scratch)).map_err(FileError::io(&scratch))
+    }
+
+    fn open_wal(&self, always_synced: bool) -> Result<Arc<Wal>, FileError> {
+        let (fs, dir) = (self.env.fs(), self.dir.join(SHARED_LOG));
+        // This also makes a switch durable that the last process did not sync.
+        let parents: Vec<_> = self.dir.ancestors().take(2).map(Path::to_owned).collect();
+        fs.create_dir_all(&dir)
+            .and_then(|()| fs.sync_together(&[], &parents))
+            .map_err(FileError::io(&dir))?;
+        let options = wal::Options {
+            dir,
+            set_aside: self.dir.join(SET_ASIDE),
+            keys: (self.keys)(SHARED_LOG),
+            segment_len: if self.env.buggify("short segments") { 16 << 10 } else { SEGMENT_LEN },
+            always_synced,
+            boot: self.boot,
+        };
+        let (wal, damaged) = Wal::open(self.env, options)?;
+        for kept in damaged {
+            (self.warn)(format_args!(
+                "RAFT A damaged part of the shared log is kept in {}",
+                kept.display()
+            ));
+        }
+        Ok(Arc::new(wal))
+    }
+
+    /// Removes a shared log that the folders have replaced.
+    fn remove_shared(&self) -> Result<(), FileError> {
+        let (fs, dir) = (self.env.fs(), self.dir.join(SHARED_LOG));
+        if self.is_folder(SHARED_LOG)?.is_none() {
+            return Ok(());
+        }
+        // The last process may have ended before it synced the switch.
+        fs.sync_dir(&self.dir).and_then(|()| fs.remove_dir_all(&dir)).map_err(FileError::io(&dir))
+    }
+
+    /// Copies all folders into the log. Returns those with data that it could not take.
+    fn import(&self, wal: &Wal) -> Result<Vec<String>, LogError> {
+        let (fs, folders, mut damaged) = (self.env.fs(), self.dir.join(GROUPS), Vec::new());
+        for dir in fs.read_dir(&folders).map_err(FileError::io(&folders))? {
+            let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            // A folder that begins with a dot was being removed.
+            if name.starts_with('.') {
+                continue;
+            }
+            if !fs.metadata(&dir).map_err(FileError::io(&dir))?.is_dir {
+                damaged.push(name);
+                continue;
+            }
+            match self.import_group(wal, &name, &dir) {
+                Ok(findings) => {
+                    findings.iter().for_each(|it| (self.warn)(format_args!("RAFT [{name}] {it}")));
+                    let has_rest =
+                        |it: &Finding| matches!(it, Finding::Gap { .. } | Finding::Snapshot(_));
+                    damaged.extend(findings.iter().any(has_rest).then_some(name));
+                }
+                Err(error) if error.is_damage() => {
+                    (self.warn)(format_args!("RAFT [{name}] {error}"));
+                    // The empty log shows that the member is not a new one.
+                    wal.create(&name, &[])?;
+                    damaged.push(name);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(damaged)
+    }
+
+    fn export_or_warn(&self, wal: &Arc<Wal>, name: &str, to: &Path) -> Result<(), LogError> {
+        match self.export_group(wal, name, to) {
+            Ok(findings) => {
+                findings.iter().for_each(|it| (self.warn)(format_args!("RAFT [{name}] {it}")))
+            }
+            Err(error @ LogError::NoPeers) => {
+                (self.warn)(format_args!("RAFT [{name}] {error}"));
+                // The empty folder shows that the member is not a new one.
+                self.env.fs().create_dir_all(to).map_err(FileError::io(to))?;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// A free path for a group's folder in `set_aside`.
+    pub fn place_aside(&self, name: &str) -> Result<PathBuf, FileError> {
+        let place = self.dir.join(SET_ASIDE);
+        self.env.fs().create_dir_all(&place).map_err(FileError::io(&place))?;
+        Ok(place.join(format!("{name}.{}", self.env.clock().wall_ns())))
+    }
+
+    /// A free path for the next `_js_`.
+    fn stage(&self) -> Result<PathBuf, FileError> {
+        self.tidy_up()?;
+        let scratch = self.dir.join(SHARED_LOG).join(SCRATCH);
+        self.env.fs().create_dir_all(&scratch).map_err(FileError::io(&scratch))?;
+        Ok(scratch.join("next"))
+    }
+
+    /// Makes `staged` the new `_js_` durably. Returns where the old one is.
+    fn switch_to(&self, staged: &Path) -> Result<PathBuf, FileError> {
+        let (fs, path) = (self.env.fs(), self.dir.join(GROUPS));
+        let old = replace(fs, staged, &path).map_err(FileError::io(&path))?;
+        fs.sync_dir(&self.dir).map_err(FileError::io(&self.dir))?;
+        Ok(old)
+    }
+}
+
+/// Where the file system cannot exchange two names, `path` is missing for a moment.
+fn replace(fs: &dyn Fs, new: &Path, path: &Path) -> io::Result<PathBuf> {
+    match fs.exchange(new, path) {
+        Err(e) if matches!(e.kind(), ErrorKind::Unsupported | ErrorKind::NotFound) => {
+            let old = new.with_file_name("previous");
+            gone(fs.rename(path, &old))?;
+            fs.rename(new, path).map(|()| old)
+        }
+        exchanged => exchanged.map(|()| new.to_owned()),
+    }
+}

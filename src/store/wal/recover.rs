@@ -1,0 +1,227 @@
+//! Opens the log: reads all segments, and copies what is live into a new one.
+//!
+//! The old files are never changed, and the new one counts only once it is whole. So a crash during
+//! recovery loses nothing, not even the evidence of a loss. The copy has the configured key.
+//!
+//! After a reboot, bad bytes beyond the last synced position are a torn end: all from there on is
+//! dropped. Other bad bytes are damage, and reading resumes at the next sound header. A damaged body
+//! concerns only its own record. For lost headers, the next mark tells whose they may have been.
+
+use super::index::{Index, Location};
+use super::record::{HEADER_LEN, Kind, Mark, Operation, Position};
+use super::segment::{self, Reader, Segment, UNPUBLISHED};
+use super::writer::Writer;
+use super::{LOSS, LogId, Loss, NAME, Options, Wal};
+use crate::base::Env;
+use crate::base::lock::{Mutex, Rank};
+use crate::store::file::files::FileError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What is wrong at a position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flaw {
+    /// A record's body fails its checksum.
+    Body,
+    /// Records are unreadable or missing.
+    Hole,
+    /// The file ends within a record, and nothing follows: a write was interrupted.
+    Incomplete,
+    /// A segment is gone.
+    MissingFile,
+}
+
+/// All that the segments hold, in order.
+#[derive(Default)]
+struct Scan {
+    records: Vec<(Location, Operation)>,
+    marks: Vec<(Position, Mark)>,
+    flaws: BTreeMap<Position, Flaw>,
+    /// The ends of the segments that lack their last record.
+    open_ends: Vec<Position>,
+    /// The last segment that is known to have existed.
+    last_segment: u32,
+}
+
+impl Scan {
+    /// Adds a segment of this length.
+    fn read(&mut self, segment: &Segment, len: u64) -> Result<(), FileError> {
+        let (mut reader, mut is_in_hole) = (Reader::sequential(segment), false);
+        let mut at = Position { segment: segment.number, offset: 0 };
+        self.last_segment = segment.number;
+        while at.offset + HEADER_LEN as u64 <= len {
+            let Some(header) = reader.header(at.offset)? else {
+                if !std::mem::replace(&mut is_in_hole, true) {
+                    self.flaws.insert(at, Flaw::Hole);
+                }
+                at.offset += 1;
+                continue;
+            };
+            is_in_hole = false;
+            let record = Location { segment: at.segment, offset: at.offset, len: header.len };
+            if at.offset + record.size() > len {
+                break;
+            }
+            let body = reader.stored_body(at.offset, &header)?;
+            // An empty body cannot be torn. It fails as the copy of a damaged one.
+            if body.is_none() && header.len > 0 {
+                self.flaws.insert(at, Flaw::Body);
+            }
+            match header.operation.kind {
+                Kind::Begin => {}
+                Kind::End => {
+                    self.last_segment = segment.number.saturating_add(1);
+                    return Ok(());
+                }
+                Kind::Mark => self.marks.extend(body.and_then(Mark::decode).map(|mark| (at, mark))),
+                _ => self.records.push((record, header.operation)),
+            }
+            at.offset += record.size();
+        }
+        if at.offset < len || len == 0 {
+            self.flaws.insert(at, Flaw::Incomplete);
+        }
+        self.open_ends.push(at);
+        Ok(())
+    }
+
+    /// Drops what is retired or torn, so that the remaining flaws are damage. Returns what any log
+    /// may have lost, whether it has flaws or not.
+    fn settle(&mut self, segments: &mut Vec<(Segment, u64)>, options: &Options) -> Option<Loss> {
+        let Some((marked, last)) = self.marks.last().cloned() else { return Some(Loss::Damage) };
+        let newest = self.records.last().map_or(marked, |(at, _)| at.position().max(marked));
+        let cut_short = self.open_ends.iter().filter(|end| end.segment < newest.segment);
+        self.flaws.extend(cut_short.map(|end| (*end, Flaw::Hole)));
+        segments.retain(|(segment, _)| segment.number >= last.first_segment);
+        self.flaws.retain(|at, _| at.segment >= last.first_segment);
+        let is_same_boot = options.boot.is_some() && options.boot == last.boot;
+        let unsynced = self.flaws.range(last.synced..).next().map(|(at, _)| *at);
+        let torn = unsynced.filter(|_| !is_same_boot);
+        let stays =
+            |at: Position| at.segment >= last.first_segment && torn.is_none_or(|torn| at < torn);
+        self.records.retain(|(at, _)| stays(at.position()));
+        self.flaws.retain(|at, _| stays(*at));
+        let is_missing = |number: &u32| segments.iter().all(|(it, _)| it.number != *number);
+        if let Some(segment) = (last.first_segment..=self.last_segment).find(is_missing) {
+            self.flaws.insert(Position { segment, offset: 0 }, Flaw::MissingFile);
+        }
+        (!is_same_boot && !last.always_synced).then_some(Loss::Unsynced)
+    }
+
+    /// What each of the `logs` may have lost, at least `of_all`.
+    fn losses(&self, logs: Vec<LogId>, mut of_all: Option<Loss>) -> Vec<(LogId, Loss)> {
+        let mut damaged = BTreeSet::<LogId>::new();
+        for (at, flaw) in &self.flaws {
+            let next = self.marks.get(self.marks.partition_point(|(marked, _)| marked < at));
+            match (flaw, next) {
+                (Flaw::Body, _) => {}
+                (Flaw::Incomplete, _) => of_all = of_all.max(Some(Loss::Unsynced)),
+                (Flaw::Hole, Some((_, mark))) if mark.since <= *at => damaged.extend(&mark.writers),
+                (Flaw::Hole | Flaw::MissingFile, _) => of_all = Some(Loss::Damage),
+            }
+        }
+        let loss = |log| Some((log, damaged.contains(&log).then_some(Loss::Damage).or(of_all)?));
+        logs.into_iter().filter_map(loss).collect()
+    }
+}
+
+impl Wal {
+    /// Opens the log in a folder, which may be empty. Also returns where damaged segments are kept now.
+    /// Takes as much free space as the live records have. Blocks.
+    ///
+    /// # Errors
+    /// On an I/O error, or if a key is missing or wrong.
+    pub fn open(env: &Env, options: Options) -> Result<(Self, Vec<PathBuf>), FileError> {
+        let (fs, keys) = (env.fs(), options.keys.as_deref());
+        let (files, mut scan, mut segments) =
+            (segment::list(fs, &options.dir)?, Scan::default(), Vec::new());
+        for (number, path) in &files {
+            let segment = Segment::open(fs, *number, path.clone())?;
+            let len = segment.file.len().map_err(|e| segment.error(e))?;
+            scan.read(&segment, len)?;
+            segments.push((segment, len));
+        }
+        let of_all = scan.settle(&mut segments, &options);
+        segments.iter_mut().try_for_each(|(segment, _)| segment.read_beginning(keys))?;
+        let mut index = Index::default();
+        scan.records.drain(..).for_each(|(at, operation)| index.apply(operation, at));
+        let losses = scan.losses(index.logs(), of_all);
+        let new = Segment::create(env, &options.dir, scan.last_segment, keys)?;
+        let mut writer = Writer::new(index, new, &options);
+        writer.sealed =
+            segments.into_iter().map(|(it, len)| (it.number, (Arc::new(it), len))).collect();
+        let wal = Self {
+            env: env.clone(),
+            options,
+            reclaiming: Mutex::new(Rank::WalReclaim, BTreeMap::new()),
+            syncing: Mutex::new(Rank::WalSync, ()),
+            writer: Mutex::new(Rank::Wal, writer),
+        };
+        // The unfinished copy may be what fills the disk.
+        let remove_copy = |_: &FileError| _ = fs.remove_file(&wal.options.dir.join(UNPUBLISHED));
+        let mut damaged = wal.rewrite(scan.last_segment, losses).inspect_err(remove_copy)?;
+        let flawed = scan.flaws.iter().filter(|(_, flaw)| **flaw != Flaw::Incomplete);
+        damaged.extend(flawed.map(|(at, _)| at.segment));
+        let kept = wal.discard(files, &damaged)?;
+        Ok((wal, kept))
+    }
+
+    /// Replaces the segments up to `last` by the new one. Returns those with damaged live records.
+    fn rewrite(&self, last: u32, losses: Vec<(LogId, Loss)>) -> Result<BTreeSet<u32>, FileError> {
+        for (log, loss) in losses {
+            if self.loss(log)? < Some(loss) {
+                self.change(Kind::Value, log, LOSS, &[loss as u8])?;
+            }
+        }
+        self.read_names()?;
+        let damaged = self.copy_forward(last)?;
+        let mut writer = self.writer.lock();
+        writer.mark.synced = writer.end();
+        drop(writer);
+        self.retire(last)?;
+        let mut writer = self.writer.lock();
+        writer.flush()?;
+        writer.active.publish(self.env.fs(), &self.options.dir)?;
+        writer.mark.synced = writer.end();
+        Ok(damaged)
+    }
+
+    /// Finds the newest log of each name, and deletes all others.
+    fn read_names(&self) -> Result<(), FileError> {
+        let logs = self.writer.lock().index.logs();
+        for log in logs {
+            let name = self
+                .read(Kind::Value, log, NAME)?
+                .sound()
+                .and_then(|it| String::from_utf8(it).ok());
+            if let Some(gone) =
+                name.map_or(Some(log), |name| self.writer.lock().names.insert(name, log))
+            {
+                self.change(Kind::Delete, gone, 0, &[])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the old segments, but sets the `damaged` ones aside.
+    fn discard(
+        &self,
+        files: Vec<(u32, PathBuf)>,
+        damaged: &BTreeSet<u32>,
+    ) -> Result<Vec<PathBuf>, FileError> {
+        let (fs, place, mut kept) = (self.env.fs(), &self.options.set_aside, Vec::new());
+        for (number, path) in files {
+            if damaged.contains(&number) {
+                let to = place.join(path.file_name().unwrap_or_default());
+                fs.create_dir_all(place)
+                    .and_then(|()| fs.rename(&path, &to))
+                    .map_err(FileError::io(&to))?;
+                kept.push(to);
+            } else {
+                fs.remove_file(&path).map_err(FileError::io(&path))?;
+            }
+        }
+        Ok(kept)
+    }
+}

@@ -1,0 +1,158 @@
+//! Appends records to the newest segment.
+
+use super::index::{Index, Location};
+use super::record::{HEADER_LEN, Header, Kind, Mark, Operation, Position};
+use super::segment::Segment;
+use super::{LogId, Options};
+use crate::base::fs::reason;
+use crate::store::file::files::FileError;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+/// The buffer is written when it holds this much.
+const BUFFER_MAX: usize = 256 << 10;
+/// A body of this length is written at once, without a copy.
+const LONG_BODY: usize = 32 << 10;
+
+/// What the log's lock guards.
+#[derive(Debug)]
+pub struct Writer {
+    pub index: Index,
+    pub names: BTreeMap<String, LogId>,
+    pub last_log: LogId,
+    /// The earlier segments, with their lengths.
+    pub sealed: BTreeMap<u32, (Arc<Segment>, u64)>,
+    pub active: Arc<Segment>,
+    /// The length of the active segment's file, which the buffer follows.
+    written: u64,
+    buffer: Vec<u8>,
+    /// The next mark.
+    pub mark: Mark,
+    /// The end of the last record that needs a sync.
+    pub changed: Position,
+    /// Why nothing more can be written.
+    failure: Option<(ErrorKind, String)>,
+}
+
+impl Writer {
+    pub fn new(index: Index, (active, written): (Segment, u64), options: &Options) -> Self {
+        let start = Position { segment: active.number, offset: 0 };
+        let Options { boot, always_synced, .. } = *options;
+        Self {
+            last_log: index.logs().last().copied().unwrap_or(LogId(0)),
+            index,
+            names: BTreeMap::new(),
+            sealed: BTreeMap::new(),
+            mark: Mark { boot, always_synced, since: start, ..Mark::default() },
+            active: Arc::new(active),
+            written,
+            buffer: Vec::new(),
+            changed: start,
+            failure: None,
+        }
+    }
+
+    pub fn end(&self) -> Position {
+        Position { segment: self.active.number, offset: self.written + self.buffer.len() as u64 }
+    }
+
+    /// Fails if an earlier write or sync has.
+    pub fn check(&self) -> Result<(), FileError> {
+        let Some((kind, text)) = &self.failure else { return Ok(()) };
+        Err(self.active.error(io::Error::new(*kind, text.clone())))
+    }
+
+    /// Refuses all further writes.
+    pub fn fail(&mut self, error: io::Error) -> FileError {
+        self.failure.get_or_insert_with(|| (error.kind(), reason(&error)));
+        self.active.error(error)
+    }
+
+    /// Appends a record. Without a `body`, it reads as damaged, like the record that it replaces.
+    pub fn push(
+        &mut self,
+        operation: Operation,
+        body: Option<&[u8]>,
+    ) -> Result<Location, FileError> {
+        self.check()?;
+        let (is_damaged, mut body, end) = (body.is_none(), body.unwrap_or_default(), self.end());
+        let len = u32::try_from(body.len())
+            .map_err(|_| self.active.error(ErrorKind::FileTooLarge.into()))?;
+        let (key, mut encrypted) =
+            (self.active.key.as_ref().filter(|_| operation.has_log()), Vec::new());
+        if let Some(key) = key {
+            encrypted.extend_from_slice(body);
+            key.apply(end.offset + HEADER_LEN as u64, &mut encrypted);
+            body = &encrypted;
+        }
+        let checksum = crc32c::crc32c(body) ^ u32::from(is_damaged);
+        let header = Header { operation, is_encrypted: key.is_some(), len, checksum };
+        self.buffer.extend_from_slice(&header.encode(&self.active.hash, end.offset));
+        if body.len() >= LONG_BODY || self.buffer.len() >= BUFFER_MAX {
+            self.write(body)?;
+        } else {
+            self.buffer.extend_from_slice(body);
+        }
+        let at = Location { segment: end.segment, offset: end.offset, len };
+        if operation.has_log() {
+            self.index.apply(operation, at);
+            self.mark.writers.insert(operation.log);
+            self.changed = self.end();
+        }
+        Ok(at)
+    }
+
+    /// Appends the mark. It needs no sync of its own: without it, recovery only knows less.
+    pub fn push_mark(&mut self) -> Result<(), FileError> {
+        self.push(Operation::general(Kind::Mark, 0), Some(&self.mark.encode()))?;
+        self.mark.writers.clear();
+        self.mark.since = self.end();
+        Ok(())
+    }
+
+    pub fn is_flushed(&self) -> bool {
+        self.buffer.is_empty()
+    }
+
+    pub fn flush(&mut self) -> Result<(), FileError> {
+        self.check()?;
+        if self.is_flushed() { Ok(()) } else { self.write(&[]) }
+    }
+
+    /// Writes the buffer, and then `rest`.
+    fn write(&mut self, rest: &[u8]) -> Result<(), FileError> {
+        let written = match rest {
+            [] => self.active.file.append(&self.buffer),
+            rest => self.active.file.append_vectored(&[&self.buffer, rest]),
+        };
+        if let Err(error) = written {
+            // Half a record would look like a file that was cut, and put all logs in doubt.
+            _ = self.active.file.set_len(self.written);
+            return Err(self.fail(error));
+        }
+        self.written += (self.buffer.len() + rest.len()) as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    /// Continues in a published segment of this length.
+    pub fn roll(&mut self, (next, len): (Segment, u64)) -> Result<(), FileError> {
+        self.push(Operation::general(Kind::End, 0), Some(&[]))?;
+        self.flush()?;
+        let full = std::mem::replace(&mut self.active, Arc::new(next));
+        self.sealed.insert(full.number, (full, std::mem::replace(&mut self.written, len)));
+        Ok(())
+    }
+
+    /// The segment from which a live record can be read.
+    pub fn segment_of(&mut self, at: Location) -> Result<Arc<Segment>, FileError> {
+        if let Some((sealed, _)) = self.sealed.get(&at.segment) {
+            return Ok(sealed.clone());
+        }
+        if at.offset >= self.written {
+            self.flush()?;
+        }
+        Ok(self.active.clone())
+    }
+}

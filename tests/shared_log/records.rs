@@ -1,0 +1,212 @@
+//! The write-ahead log against a model.
+
+use super::Machine;
+use nats_server::base::fs::{Fault, Fs};
+use nats_server::base::{Mono, Rng};
+use nats_server::store::file::files::FileError;
+use nats_server::store::wal::{Loss, Options, Stored, Wal};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const SECOND: u64 = 1_000_000_000;
+const SEGMENT_LEN: u64 = 1024;
+
+/// The value and the entries of each log.
+type Content = BTreeMap<String, (Stored, BTreeMap<u64, Stored>)>;
+
+impl Machine {
+    fn wal(&self) -> Result<Wal, FileError> {
+        let options = Options {
+            dir: "/".into(),
+            set_aside: "/aside".into(),
+            keys: self.keys("wal"),
+            segment_len: SEGMENT_LEN,
+            always_synced: self.always_synced,
+            boot: self.boot(),
+        };
+        Ok(Wal::open(&self.env(), options)?.0)
+    }
+}
+
+fn content(wal: &Wal) -> Content {
+    let read = |name: String| {
+        let log = wal.find(&name).unwrap();
+        let indexes = wal.extent(log).into_iter().flat_map(|it| it.first..=it.last);
+        (
+            name,
+            (
+                wal.value(log, 0).unwrap(),
+                indexes.map(|at| (at, wal.entry(log, at).unwrap())).collect(),
+            ),
+        )
+    };
+    wal.names().into_iter().map(read).collect()
+}
+
+fn loss(wal: &Wal, name: &str) -> Option<Loss> {
+    wal.loss(wal.find(name).unwrap()).unwrap()
+}
+
+/// Makes random changes and restarts. `states` ends up with each state since the last sync.
+fn work(
+    machine: &Machine,
+    seed: u64,
+    steps: u64,
+    states: &mut Vec<Content>,
+) -> Result<(), FileError> {
+    let (mut rng, mut model) = (Rng::from_seed(seed), Content::new());
+    *states = vec![model.clone()];
+    let mut wal = machine.wal()?;
+    for step in 0..steps {
+        let (name, len) = (format!("G{}", rng.below(3)), rng.below(150) as usize);
+        let bytes = rng.letters(len).into_bytes();
+        let stored = Stored::Sound(bytes.clone());
+        let (value, entries) =
+            model.entry(name.clone()).or_insert((stored.clone(), BTreeMap::new()));
+        let last = entries.keys().next_back().copied().unwrap_or(step);
+        let cut = last.saturating_sub(rng.below(4));
+        let changed = match (wal.find(&name), rng.below(20)) {
+            (None, _) => wal.create(&name, &[(0, &bytes)]).map(drop),
+            (_, 0) => wal.delete(&name).map(|()| _ = model.remove(&name)),
+            (Some(log), 1..=2) => wal.put(log, 0, &bytes).map(|()| *value = stored),
+            (Some(log), 3) => wal.truncate(log, cut).map(|()| entries.retain(|at, _| *at <= cut)),
+            (Some(log), 4..=5) => wal.trim(log, cut).map(|()| entries.retain(|at, _| *at > cut)),
+            (_, 6..=8) => wal.reclaim(Mono(step * SECOND / 4)),
+            (_, 9..=10) => wal.sync().map(|()| states.clear()),
+            (_, 11) if rng.below(3) == 0 => machine.wal().map(|next| wal = next),
+            (Some(log), _) => {
+                wal.append(log, last + 1, &bytes).map(|_| _ = entries.insert(last + 1, stored))
+            }
+        };
+        states.push(model.clone());
+        changed.and_then(|()| wal.flush())?;
+    }
+    wal.close()
+}
+
+#[test]
+fn a_crash_at_any_operation_leaves_a_state_since_the_last_sync() {
+    let mut states = Vec::new();
+    for (seed, fault) in (0..6).zip([Fault::Freeze, Fault::NoSpace, Fault::Io].into_iter().cycle())
+    {
+        for at in 1.. {
+            let secrets = [if seed == 0 { "key" } else { "" }, ""];
+            let machine = Machine { always_synced: seed % 2 == 0, secrets, ..Machine::default() };
+            machine.fs.fail_at(at, fault);
+            let is_done = work(&machine, seed, 120, &mut states).is_ok();
+            let killed = content(&machine.killed().wal().unwrap());
+            assert!(
+                states.iter().rev().take(2).any(|it| *it == killed),
+                "seed {seed}, kill at {at}"
+            );
+            for cut in 0..4 {
+                let wal = machine.after_power_cut(at * 4 + cut).wal().unwrap();
+                assert!(states.contains(&content(&wal)), "seed {seed}, power cut {cut} at {at}");
+                let expected = (!machine.always_synced).then_some(Loss::Unsynced);
+                wal.names()
+                    .iter()
+                    .for_each(|name| assert_eq!(loss(&wal, name), expected, "{seed} {at}"));
+            }
+            if is_done && machine.fs.operations() < at {
+                assert!(at > 100);
+                break;
+            }
+        }
+    }
+}
+
+/// Fails if a log differs from what was written, and does not show it.
+fn assert_loss_shows(machine: &Machine, written: &Content, what: &str) {
+    // The second start must know of it, too.
+    machine.wal().unwrap();
+    let wal = machine.wal().unwrap();
+    for (name, (value, entries)) in
+        content(&wal).iter().filter(|(name, _)| loss(&wal, name).is_none())
+    {
+        let fits =
+            |(read, written): (&Stored, &Stored)| read == written || *read == Stored::Damaged;
+        let (own_value, own_entries) = &written[name];
+        assert!(entries.keys().eq(own_entries.keys()), "{what}");
+        assert!(
+            entries.values().zip(own_entries.values()).chain([(value, own_value)]).all(fits),
+            "{what}"
+        );
+    }
+}
+
+#[test]
+fn damage_anywhere_is_noticed_or_harmless() {
+    let (machine, mut states) = (Machine { always_synced: true, ..Machine::default() }, Vec::new());
+    work(&machine, 2, 50, &mut states).unwrap();
+    machine.fs.sync_tree(Path::new("/")).unwrap();
+    let (written, files) = (states.last().unwrap(), machine.fs.files());
+    assert!(files.len() > 1);
+    for (path, bytes) in &files {
+        for at in 0..bytes.len() as u64 {
+            let damaged = if at % 2 == 0 { machine.killed() } else { machine.after_power_cut(0) };
+            damaged.fs.flip_bit(path, at * 8 + at % 7).unwrap();
+            assert_loss_shows(&damaged, written, &format!("byte {at} of {path:?}"));
+        }
+        let damaged = machine.killed();
+        damaged.fs.remove_file(path).unwrap();
+        assert_loss_shows(&damaged, written, &format!("without {path:?}"));
+    }
+    for len in 0..files[0].1.len() as u64 {
+        let damaged = machine.killed();
+        damaged.fs.truncate(&files[0].0, len).unwrap();
+        assert_loss_shows(&damaged, written, &format!("cut at {len}"));
+    }
+}
+
+#[test]
+fn a_lost_record_concerns_only_the_logs_that_wrote_around_it() {
+    let machine = Machine::default();
+    let wal = machine.wal().unwrap();
+    let [_, busy] = ["idle", "busy"].map(|name| wal.create(name, &[]).unwrap());
+    wal.sync().unwrap();
+    // The entry holds whole records, which must not be taken for the log's own.
+    let (path, records) = machine.fs.files().remove(0);
+    wal.append(busy, 1, &[b"entry", &records[..]].concat()).unwrap();
+    wal.close().unwrap();
+    let at = memchr::memmem::find(&machine.fs.read(&path).unwrap(), b"entry").unwrap();
+    machine.fs.flip_bit(&path, 8 * (at as u64 - 1)).unwrap();
+    let wal = machine.wal().unwrap();
+    assert_eq!([loss(&wal, "idle"), loss(&wal, "busy")], [None, Some(Loss::Damage)]);
+    assert_eq!(machine.fs.read_dir(Path::new("/aside")).unwrap().len(), 1);
+}
+
+#[test]
+fn space_is_bounded_and_removed_data_leaves_the_disk() {
+    let machine = Machine::default();
+    let wal = machine.wal().unwrap();
+    let [idle, busy] = ["idle", "busy"].map(|name| wal.create(name, &[]).unwrap());
+    wal.append(idle, 1, &[7; 500]).unwrap();
+    for index in 1..2000 {
+        wal.append(busy, index, b"a secret").unwrap();
+        wal.trim(busy, index - 1).unwrap();
+        wal.reclaim(Mono(0)).unwrap();
+        let used: usize = machine.fs.files().iter().map(|(_, bytes)| bytes.len()).sum();
+        assert!(used < 5 * SEGMENT_LEN as usize, "{used}");
+    }
+    wal.delete("busy").unwrap();
+    [0, 10, 11].into_iter().for_each(|seconds| wal.reclaim(Mono(seconds * SECOND)).unwrap());
+    assert!(!machine.has_on_disk("a secret") && !wal.needs_reclaim(Mono(1000 * SECOND)));
+    assert_eq!(wal.entry(idle, 1).unwrap(), Stored::Sound(vec![7; 500]));
+}
+
+#[test]
+fn keys_are_added_changed_and_demanded() {
+    let plain = Machine::default();
+    let wal = plain.wal().unwrap();
+    wal.create("G", &[(0, &b"a secret".repeat(10_000))]).unwrap();
+    wal.close().unwrap();
+    let with = |secrets| Machine { secrets, ..plain.clone() }.wal();
+    for secrets in [["one", ""], ["two", "one"], ["two", ""]] {
+        assert_eq!(content(&with(secrets).unwrap()), content(&wal));
+        assert!(!plain.has_on_disk("a secret"));
+    }
+    let before = plain.fs.kill();
+    assert!(matches!(with(["one", ""]), Err(FileError::Crypt { .. })));
+    assert!(matches!(with(["", ""]), Err(FileError::NoKey(_))));
+    assert!(plain.fs.holds_the_same(&before));
+}
