@@ -3,8 +3,11 @@
 
 #[path = "mqtt.rs"]
 mod mqtt;
+#[path = "wal.rs"]
+mod wal;
 
 pub use mqtt::mqtt;
+pub use wal::wal;
 
 use nats_server::auth::claims::{
     self, Account, Activation, Body, Claims, Operator, User, template,
@@ -66,6 +69,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("claims", claims),
     ("raft", raft),
     ("mqtt", mqtt),
+    ("wal", wal),
 ];
 
 /// The client parser: the same bytes in pieces give the same operations. The first byte chooses

@@ -222,6 +222,11 @@ fn raft() {
     run("raft");
 }
 
+#[test]
+fn wal() {
+    run("wal");
+}
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz")
 }

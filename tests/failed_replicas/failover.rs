@@ -81,3 +81,33 @@ fn the_lead_moves_to_the_server_that_all_reach() {
         }
     });
 }
+
+#[test]
+fn votes_in_the_shared_log_wait_for_a_sync_and_share_it() {
+    with_cluster(async |cluster| {
+        for at in 0..3 {
+            let process = cluster.servers[at].0.clone();
+            process.die(Death::Kill);
+            cluster.servers[at] =
+                super::start_syncing(process.host().start(), "raft_log: shared").await;
+        }
+        cluster.world.sleep(SETTLE).await;
+        let create = |n| {
+            (format!("STREAM.CREATE.S{n}"), json!({"name": format!("S{n}"), "num_replicas": 3}))
+        };
+        cluster.burst(0, &(0..60).map(create).collect::<Vec<_>>()).await;
+        let at = leader(&cluster.create(3).await);
+        let others =
+            [1, 2].map(|step| cluster.stream((at + step) % 3).replica().unwrap().node().unwrap());
+        let led = || {
+            others.iter().flat_map(|it| it.groups.all()).filter(|it| it.status().is_leader).count()
+        };
+        let before = led();
+        cluster.servers.iter().for_each(|(process, _)| process.host().set_sync_time(200 * MILLI));
+        cluster.servers[at].0.die(Death::Kill);
+        cluster.world.sleep(200 * MILLI).await;
+        assert_eq!(led(), before);
+        cluster.world.sleep(1500 * MILLI).await;
+        assert_eq!(led(), 62);
+    });
+}

@@ -16,6 +16,7 @@
 //! | `unreadable.rs` | committed entries that no server can read |
 //! | `rollbacks.rs` | a majority that is restored from older volumes |
 //! | `removals.rs` | a removed server that returns under its name |
+//! | `shared_log.rs` | the way from upstream's logs to the shared one, and back |
 //! | `catch_ups.rs` | catching up with one of upstream's leaders |
 //! | `sourcing.rs`, `consumers.rs`, `requests.rs` | single faults of mirrors and sources, of consumers, and of API requests |
 
@@ -32,6 +33,7 @@ mod releases;
 mod removals;
 mod requests;
 mod rollbacks;
+mod shared_log;
 mod sourcing;
 mod storage;
 mod successors;
@@ -51,6 +53,7 @@ crate::collect! {
     removals,
     rollbacks,
     requests,
+    shared_log,
     sourcing,
     storage,
     successors,
