@@ -111,3 +111,17 @@ fn votes_in_the_shared_log_wait_for_a_sync_and_share_it() {
         assert_eq!(led(), 62);
     });
 }
+
+#[test]
+fn servers_that_all_restart_elect_their_leaders_without_a_timeout() {
+    with_uneven_cluster(async |cluster| {
+        cluster.create(3).await;
+        cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+        for at in 0..3 {
+            cluster.servers[at] = super::start(cluster.servers[at].0.host().start()).await;
+        }
+        cluster.world.sleep(2000 * MILLI).await;
+        let groups = cluster.stream(0).replica().unwrap().node().unwrap().groups.all();
+        assert_eq!(groups.iter().filter_map(|group| group.leader()).count(), 2);
+    });
+}

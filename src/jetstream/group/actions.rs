@@ -10,9 +10,13 @@ use crate::raft::log::LogError;
 use crate::raft::wire::PeerId;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Bytes of entries that are sent to a follower at once when it catches up.
 const PART: usize = 2 << 20;
+/// The heartbeat that announces a commit would get the same ack as the entry just before it. Read
+/// rounds have their own reply subjects, and are always answered.
+const ACK_REPEATED_AFTER: Duration = Duration::from_millis(50);
 
 impl Group {
     /// Executes the core's actions until none remain. Messages go to `posts`, unless another thread
@@ -119,6 +123,15 @@ impl Group {
             }
             Action::PreVote { to, response } => {
                 self.post(state.out(), &to, b"", &response.encode());
+            }
+            Action::Answer { to, response, inbox: None } if response.success => {
+                let is_repeated = state.last_ack.as_ref().is_some_and(|(at, subject, last)| {
+                    *last == response && *subject == to && now.since(*at) < ACK_REPEATED_AFTER
+                });
+                if !is_repeated {
+                    self.post(state.out(), &to, b"", &response.encode());
+                    state.last_ack = Some((now, to, response));
+                }
             }
             Action::Answer { to, response, inbox } => {
                 let inbox = inbox.map(Subjects::inbox).unwrap_or_default();

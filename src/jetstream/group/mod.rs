@@ -85,9 +85,10 @@ use crate::jetstream::deadlines::{Lane, Timed};
 use crate::model::StorageType;
 use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start, TIMER_GRID};
 use crate::raft::log::LogError;
-use crate::raft::wire::{Batch, PeerId};
+use crate::raft::wire::{AppendEntryResponse, Batch, PeerId};
 use crate::store::file::layout;
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use durability::{Syncer, Syncs};
 use input::{Input, Subjects};
 use log::GroupLog;
@@ -161,6 +162,8 @@ struct State {
     outbox: Posts,
     /// A thread is sending this group's messages.
     sending: bool,
+    /// The last ack to the leader: when, where and what.
+    last_ack: Option<(Mono, Bytes, AppendEntryResponse)>,
     events: EventQueue,
     reads: Reads,
     hand_over: Option<Box<hand_over::Requested>>,
@@ -224,6 +227,7 @@ impl Group {
         } else if setup.managed && open::was_leading(&core, &mut opened.log) {
             core.campaign_soon(now);
         }
+        core.restarted(now);
         let traffic =
             ArcSwap::new(control::own_traffic(node, &account, core.peers()).unwrap_or(system));
         let group = Arc::new_cyclic(|me: &Weak<Self>| Self {
@@ -258,6 +262,7 @@ impl Group {
                     sync_at: None,
                     outbox: Posts::default(),
                     sending: false,
+                    last_ack: None,
                     events: EventQueue::beginning_with(opened.snapshot),
                     reads: Reads::default(),
                     hand_over: None,

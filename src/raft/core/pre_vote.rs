@@ -18,11 +18,14 @@ use std::time::Duration;
 const LEADER_HEARD: Duration = HEARTBEAT.saturating_mul(3);
 /// The pause before the first request after a disconnect, in which the others notice it, too.
 const FIRST_PAUSE: Duration = Duration::from_millis(30);
+/// The same after a start, in which the routes come up.
+const START_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a member wants to campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// The connections to the leader's server have closed. It only campaigns if it is likely to win.
+    /// The connections to the leader's server have closed, also by its own restart. It only campaigns
+    /// if it is likely to win.
     Disconnect,
     /// Its election timer has expired.
     Timeout,
@@ -54,6 +57,14 @@ impl Core {
         let has_quorum = self.peers().iter().filter(answers).count() >= self.quorum();
         if has_quorum && self.leader == Some(peer) && !self.chosen && self.pre_vote.is_none() {
             self.begin_pre_vote(now, Cause::Disconnect, FIRST_PAUSE);
+        }
+    }
+
+    /// Asks whether the group has a leader, so that servers which all restart need no timeout. The first
+    /// message of a leader ends that.
+    pub fn restarted(&mut self, now: Mono) {
+        if self.last().index > 0 && self.quorum() > 1 {
+            self.begin_pre_vote(now, Cause::Disconnect, START_PAUSE);
         }
     }
 
