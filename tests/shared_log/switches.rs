@@ -125,3 +125,26 @@ fn a_folder_that_cannot_be_imported_is_kept() {
     assert!(matches!(SharedLog::open(&wal, "_meta_", StorageType::File), Err(LogError::NoPeers)));
     assert!(machine.has_on_disk("no JSON"));
 }
+
+#[test]
+fn a_fence_without_its_log_is_refused() {
+    let machine = Machine::of_upstream("killed");
+    machine.with_layout(|layout| layout.open_shared(true)).unwrap();
+    machine.fs.remove_dir_all(Path::new("/SYS/_wal_")).unwrap();
+    let exported = machine.with_layout(|layout| layout.restore_folders());
+    assert!(matches!(exported, Err(LogError::NoSharedLog(_))));
+    assert!(matches!(machine.start_and_stop(), Err(LogError::NoSharedLog(_))));
+}
+
+#[test]
+fn a_vote_that_damage_may_have_taken_stays_lost_after_an_export() {
+    let machine = Machine::of_upstream("killed");
+    let wal = machine.with_layout(|layout| layout.open_shared(true)).unwrap();
+    let mut log = SharedLog::open(&wal, "_meta_", StorageType::File).unwrap().log;
+    let segment = machine.fs.read_dir(Path::new("/SYS/_wal_")).unwrap().remove(0);
+    let end = machine.fs.metadata(&segment).unwrap().len;
+    log.save_vote(9, None).unwrap();
+    wal.close().unwrap();
+    machine.fs.flip_bit(&segment, 8 * end).unwrap();
+    assert!(machine.folder("_meta_").saved.forgot_vote);
+}

@@ -207,15 +207,14 @@ pub trait Fs: Send + Sync + Debug {
     }
 }
 
-/// Copies a directory with all that is in it, without a sync.
+/// Copies a file, or a directory with all that is in it, without a sync.
 pub fn copy_tree(source: &dyn Fs, from: &Path, target: &dyn Fs, to: &Path) -> io::Result<()> {
+    if !source.metadata(from)?.is_dir {
+        return target.write(to, &source.read(from)?, 0);
+    }
     target.create_dir_all(to)?;
     source.read_dir(from)?.iter().try_for_each(|path| {
-        let to = to.join(path.file_name().unwrap_or_default());
-        match source.metadata(path)?.is_dir {
-            true => copy_tree(source, path, target, &to),
-            false => target.write(&to, &source.read(path)?, 0),
-        }
+        copy_tree(source, path, target, &to.join(path.file_name().unwrap_or_default()))
     })
 }
 

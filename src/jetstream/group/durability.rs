@@ -136,6 +136,18 @@ impl Group {
         });
     }
 
+    /// Sends the last messages of a member that is about to close, such as its hand-over. Blocks.
+    pub(super) fn send_held_messages(&self) {
+        let awaited = self.state.lock().held.last().map(|(number, _)| *number);
+        if let (Some(number), Syncs::Shared(logs)) = (awaited, &self.syncs)
+            && logs.wal.sync().is_ok()
+        {
+            self.drive_outside_delivery(|state, _| {
+                state.syncs_ended = state.syncs_ended.max(number)
+            });
+        }
+    }
+
     /// Has new entries written, and the core told as soon as they are as durable as the configuration
     /// wants. Those that stay `unsaved` are for the [`Flusher`].
     pub(super) fn report_saved(&self, state: &mut State, now: Mono) -> Result<(), LogError> {

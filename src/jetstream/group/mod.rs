@@ -321,7 +321,7 @@ impl Group {
             self.fail(&mut state, &error);
         }
         if state.unsaved.is_some() {
-            // The owner gets its events afterwards, so that its state is not ahead of the log.
+            // The owner gets its events afterwards, so that the ack does not wait for them.
             posts.later(self.dispatcher.flusher());
         } else if state.events.begin() {
             posts.later(self.dispatcher.clone());
@@ -472,6 +472,7 @@ impl Group {
     /// Steps down, writes a final snapshot and closes the log. Blocks.
     pub fn stop(&self) {
         self.step_down(None);
+        self.send_held_messages();
         self.save_at_end();
         let log = self.close(&mut self.state.lock());
         if let Some(Err(e)) = log.map(GroupLog::stop) {
@@ -481,9 +482,16 @@ impl Group {
 
     /// Closes the member and deletes its log. Blocks.
     pub fn delete(&self) {
+        self.send_held_messages();
         let log = self.close(&mut self.state.lock());
         if let Some(Err(e)) = log.map(GroupLog::delete) {
             self.ctx.hub.log.warn(format_args!("RAFT [{}] Error deleting: {e}", self.name));
+        }
+        // After a power cut, such a log would be trusted although its owner's files are gone.
+        if let Syncs::Shared(logs) = &self.syncs
+            && self.state.lock().always_synced
+        {
+            logs.sync();
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Runs the log that all groups share (`raft_log: shared`): its start, syncs, upkeep and end.
 
 use super::durability::SyncRequest;
-use super::{Group, Node};
+use super::{Group, Node, checked};
 use crate::base::host::boot_id;
 use crate::base::lock::{Mutex, Rank};
-use crate::broker::{Endpoint, service};
+use crate::broker::{Posts, service};
 use crate::config::jetstream::RaftLog;
 use crate::jetstream::context::Context;
 use crate::raft::log::{Layout, LogError, Note};
@@ -65,8 +65,7 @@ impl Node {
             node: Arc::downgrade(self),
             wal,
             // A thread of its own, so that votes never wait for the syncs of streams.
-            syncs: CommitPool::new(&ctx.tasks, 1)
-                .join(Arc::new(Syncer(me.clone(), self.endpoint().clone()))),
+            syncs: CommitPool::new(&ctx.tasks, 1).join(Arc::new(Syncer(me.clone()))),
             waiting: Mutex::new(Rank::Leaf, Waiting::default()),
             switching: Mutex::new(Rank::Group, ()),
         });
@@ -193,8 +192,8 @@ impl SharedLogs {
     }
 }
 
-/// The commit pool's handle on the log, with the endpoint that sends what a sync releases.
-struct Syncer(Weak<SharedLogs>, Arc<Endpoint>);
+/// The commit pool's handle on the log.
+struct Syncer(Weak<SharedLogs>);
 
 impl Syncable for Syncer {
     fn sync(&self) -> io::Result<u64> {
@@ -207,12 +206,23 @@ impl Syncable for Syncer {
             .map_err(LogError::from)
             .inspect_err(|e| shared.handle_error(e))
             .map_err(io::Error::other)?;
-        service::publish(&ctx.hub, &self.1, |posts| {
-            // The newest first, so that a group answers all its entries at once.
-            for (group, request) in groups.into_iter().rev() {
-                group.upgrade().inspect(|group| group.synced(request, posts));
+        // The newest first, so that a group answers all its entries at once.
+        let mut groups: Vec<_> = groups
+            .into_iter()
+            .rev()
+            .filter_map(|(group, it)| Some((group.upgrade()?, it)))
+            .collect();
+        // Groups that share a delivery wait together for a congested route, so accounts share none.
+        groups.sort_by(|a, b| a.0.account.cmp(&b.0.account));
+        for some in groups.chunk_by(|a, b| a.0.account == b.0.account) {
+            let tell = |posts: &mut Posts| {
+                some.iter().for_each(|(group, request)| group.synced(*request, posts))
+            };
+            if let Err(problem) = checked(|| service::publish(&ctx.hub, some[0].0.endpoint(), tell))
+            {
+                some.iter().for_each(|(group, _)| group.abort(&problem));
             }
-        });
+        }
         Ok(number)
     }
 }

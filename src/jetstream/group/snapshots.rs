@@ -29,7 +29,7 @@ impl Group {
             let is_busy = || last.is_some_and(|at| self.ctx.now_ns().abs_diff(at) < BUSY_NS);
             let is_full = |log: &mut GroupLog| match log.bytes() {
                 size if is_short && !log.is_in_files() => size >= SHORT_LOG_BYTES as u64,
-                size if size < bytes => log.is_crowded(),
+                size if size < bytes => log.is_crowded() && !is_busy(),
                 size => size / BUSY_GROWTH >= bytes || !log.is_in_files() || !is_busy(),
             };
             let is_early = || self.ctx.hub.env.buggify("early snapshot");

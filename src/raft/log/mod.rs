@@ -71,6 +71,9 @@ pub enum LogError {
     /// A committed entry or a snapshot is intact, but this server does not understand it.
     #[error("a committed entry or snapshot is unreadable; a newer server may have written it")]
     Unreadable,
+    /// The fence is there, but no segment of the shared log.
+    #[error("{}: the Raft logs are missing; restore this folder, or start the server with an empty store directory so that its cluster fills it", .0.display())]
+    NoSharedLog(PathBuf),
     /// No file or entry lists the members.
     #[error("no peerstate")]
     NoPeers,

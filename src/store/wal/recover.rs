@@ -16,7 +16,7 @@ use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
 use crate::store::file::files::FileError;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// What is wrong at a position.
@@ -127,6 +127,14 @@ impl Scan {
 }
 
 impl Wal {
+    /// Whether a folder has any segment.
+    pub fn exists(env: &Env, dir: &Path) -> Result<bool, FileError> {
+        match segment::list(env.fs(), dir) {
+            Err(e) if e.is_not_found() => Ok(false),
+            segments => Ok(!segments?.is_empty()),
+        }
+    }
+
     /// Opens the log in a folder, which may be empty. Also returns where damaged segments are kept now.
     /// Takes as much free space as the live records have. Blocks.
     ///

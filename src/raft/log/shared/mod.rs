@@ -123,7 +123,10 @@ impl SharedLog {
         let memory = (storage == StorageType::Memory).then(Memory::default);
         // A memory log with a saved term was lost when the previous process ended.
         trust.doubtful |= !findings.is_empty() || memory.is_some() && trust.vote.0 > 0;
-        trust.forgot_term |= saved.forgot_vote;
+        if saved.forgot_vote {
+            // An outdated vote must not pass for the last one after a restart or an export.
+            (trust.vote, trust.forgot_term) = ((0, None), true);
+        }
         (saved.term, saved.vote) = trust.vote;
         (saved.doubtful, saved.forgot_term) = (trust.doubtful, trust.forgot_term);
         saved.peers = snapshot.as_ref().map_or(&trust.peers, |snapshot| &snapshot.peers).clone();

@@ -10,15 +10,15 @@
 //! to start. Either form is complete and synced before one step exchanges the folder and the fence.
 
 use crate::base::Env;
-use crate::base::fs::Fs;
-use crate::raft::log::snapshots::gone;
-use crate::raft::log::{Finding, LogError};
+use crate::base::fs::copy_tree;
+use crate::raft::log::LogError;
+use crate::raft::log::snapshots::{self, gone};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
 use crate::store::file::layout::{GROUPS, SET_ASIDE, SHARED_LOG};
 use crate::store::wal::{self, SEGMENT_LEN, Wal};
 use std::fmt;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -85,19 +85,13 @@ impl Layout<'_> {
         if has_folders == Some(false) {
             return Ok(wal);
         }
-        let damaged = if has_folders.is_some() { self.import(&wal)? } else { Vec::new() };
+        if has_folders.is_some() {
+            self.import(&wal)?;
+        }
         wal.sync()?;
         let staged = self.stage()?;
         fs.replace(&staged, FENCE.as_bytes(), 0).map_err(FileError::io(&staged))?;
-        let folders = self.switch_to(&staged)?;
-        for name in damaged {
-            let kept = self.place_aside(&name)?;
-            fs.rename(&folders.join(&name), &kept).map_err(FileError::io(&kept))?;
-            (self.warn)(format_args!(
-                "RAFT [{name}] The damaged log is kept in {}",
-                kept.display()
-            ));
-        }
+        self.switch_to(&staged)?;
         Ok(wal)
     }
 
@@ -130,10 +124,7 @@ impl Layout<'_> {
 
     /// Moves a group's log out of the shared one into a folder of `set_aside`, which it returns.
     pub fn set_aside(&self, wal: &Arc<Wal>, name: &str) -> Result<PathBuf, LogError> {
-        let (fs, kept) = (self.env.fs(), self.place_aside(name)?);
-        self.export_or_warn(wal, name, &kept)?;
-        let sync_names = |()| kept.ancestors().skip(1).take(2).try_for_each(|dir| fs.sync_dir(dir));
-        fs.sync_tree(&kept).and_then(sync_names).map_err(FileError::io(&kept))?;
+        let kept = self.write_aside(name, |to| self.export_or_warn(wal, name, to))?;
         wal.delete(name)?;
         Ok(kept)
     }
@@ -144,8 +135,11 @@ impl Layout<'_> {
         gone(self.env.fs().remove_dir_all(&scratch)).map_err(FileError::io(&scratch))
     }
 
-    fn open_wal(&self, always_synced: bool) -> Result<Arc<Wal>, FileError> {
+    fn open_wal(&self, always_synced: bool) -> Result<Arc<Wal>, LogError> {
         let (fs, dir) = (self.env.fs(), self.dir.join(SHARED_LOG));
+        if self.is_folder(GROUPS)? == Some(false) && !Wal::exists(self.env, &dir)? {
+            return Err(LogError::NoSharedLog(dir));
+        }
         // This also makes a switch durable that the last process did not sync.
         let parents: Vec<_> = self.dir.ancestors().take(2).map(Path::to_owned).collect();
         fs.create_dir_all(&dir)
@@ -179,36 +173,59 @@ impl Layout<'_> {
         fs.sync_dir(&self.dir).and_then(|()| fs.remove_dir_all(&dir)).map_err(FileError::io(&dir))
     }
 
-    /// Copies all folders into the log. Returns those with data that it could not take.
-    fn import(&self, wal: &Wal) -> Result<Vec<String>, LogError> {
-        let (fs, folders, mut damaged) = (self.env.fs(), self.dir.join(GROUPS), Vec::new());
+    /// Copies all folders into the log, and those with data that it cannot take to `set_aside`, too.
+    fn import(&self, wal: &Wal) -> Result<(), LogError> {
+        let (fs, folders) = (self.env.fs(), self.dir.join(GROUPS));
         for dir in fs.read_dir(&folders).map_err(FileError::io(&folders))? {
-            let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let name = dir.file_name().unwrap_or_default().to_string_lossy();
             // A folder that begins with a dot was being removed.
-            if name.starts_with('.') {
-                continue;
-            }
-            if !fs.metadata(&dir).map_err(FileError::io(&dir))?.is_dir {
-                damaged.push(name);
-                continue;
-            }
-            match self.import_group(wal, &name, &dir) {
-                Ok(findings) => {
-                    findings.iter().for_each(|it| (self.warn)(format_args!("RAFT [{name}] {it}")));
-                    let has_rest =
-                        |it: &Finding| matches!(it, Finding::Gap { .. } | Finding::Snapshot(_));
-                    damaged.extend(findings.iter().any(has_rest).then_some(name));
-                }
-                Err(error) if error.is_damage() => {
-                    (self.warn)(format_args!("RAFT [{name}] {error}"));
-                    // The empty log shows that the member is not a new one.
-                    wal.create(&name, &[])?;
-                    damaged.push(name);
-                }
-                Err(error) => return Err(error),
+            if !name.starts_with('.') && !self.import_or_warn(wal, &name, &dir)? {
+                let kept = self.write_aside(&name, |to| {
+                    Ok(copy_tree(fs, &dir, fs, to).map_err(FileError::io(to))?)
+                })?;
+                (self.warn)(format_args!(
+                    "RAFT [{name}] The damaged log is kept in {}",
+                    kept.display()
+                ));
             }
         }
-        Ok(damaged)
+        Ok(())
+    }
+
+    /// Returns whether the log has all that the folder has.
+    fn import_or_warn(&self, wal: &Wal, name: &str, dir: &Path) -> Result<bool, LogError> {
+        let fs = self.env.fs();
+        if !fs.metadata(dir).map_err(FileError::io(dir))?.is_dir {
+            return Ok(false);
+        }
+        match self.import_group(wal, name, dir) {
+            Ok(findings) => {
+                findings.iter().for_each(|it| (self.warn)(format_args!("RAFT [{name}] {it}")))
+            }
+            Err(error) if error.is_damage() => {
+                (self.warn)(format_args!("RAFT [{name}] {error}"));
+                // The empty log shows that the member is not a new one.
+                return Ok(wal.create(name, &[]).map(|_| false)?);
+            }
+            Err(error) => return Err(error),
+        }
+        let files =
+            [dir, &dir.join(snapshots::DIR)].map(|dir| fs.read_dir(dir).unwrap_or_default());
+        let mut names = files.iter().flatten().filter_map(|path| path.file_name()?.to_str());
+        Ok(!names.any(|name| name.contains(".damaged")))
+    }
+
+    /// Has a group's folder written to `set_aside`, and syncs it.
+    fn write_aside(
+        &self,
+        name: &str,
+        write: impl FnOnce(&Path) -> Result<(), LogError>,
+    ) -> Result<PathBuf, LogError> {
+        let (fs, kept) = (self.env.fs(), self.place_aside(name)?);
+        write(&kept)?;
+        let sync_names = |()| kept.ancestors().skip(1).take(2).try_for_each(|dir| fs.sync_dir(dir));
+        fs.sync_tree(&kept).and_then(sync_names).map_err(FileError::io(&kept))?;
+        Ok(kept)
     }
 
     fn export_or_warn(&self, wal: &Arc<Wal>, name: &str, to: &Path) -> Result<(), LogError> {
@@ -241,23 +258,16 @@ impl Layout<'_> {
         Ok(scratch.join("next"))
     }
 
-    /// Makes `staged` the new `_js_` durably. Returns where the old one is.
-    fn switch_to(&self, staged: &Path) -> Result<PathBuf, FileError> {
+    /// Makes `staged` the new `_js_` durably, and leaves the old one in its folder.
+    fn switch_to(&self, staged: &Path) -> Result<(), FileError> {
         let (fs, path) = (self.env.fs(), self.dir.join(GROUPS));
-        let old = replace(fs, staged, &path).map_err(FileError::io(&path))?;
-        fs.sync_dir(&self.dir).map_err(FileError::io(&self.dir))?;
-        Ok(old)
-    }
-}
-
-/// Where the file system cannot exchange two names, `path` is missing for a moment.
-fn replace(fs: &dyn Fs, new: &Path, path: &Path) -> io::Result<PathBuf> {
-    match fs.exchange(new, path) {
-        Err(e) if matches!(e.kind(), ErrorKind::Unsupported | ErrorKind::NotFound) => {
-            let old = new.with_file_name("previous");
-            gone(fs.rename(path, &old))?;
-            fs.rename(new, path).map(|()| old)
-        }
-        exchanged => exchanged.map(|()| new.to_owned()),
+        let switched = match fs.exchange(staged, &path) {
+            Err(e) if matches!(e.kind(), ErrorKind::Unsupported | ErrorKind::NotFound) => {
+                gone(fs.rename(&path, &staged.with_file_name("previous")))
+                    .and_then(|()| fs.rename(staged, &path))
+            }
+            exchanged => exchanged,
+        };
+        switched.and_then(|()| fs.sync_dir(&self.dir)).map_err(FileError::io(&path))
     }
 }
