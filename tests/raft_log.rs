@@ -6,10 +6,12 @@
 use bytes::Bytes;
 use nats_server::base::Env;
 use nats_server::base::fs::{CrashFs, Fault, Fs, OsFs, copy_tree};
+use nats_server::config::jetstream::StoreCipher;
 use nats_server::model::{FileStreamInfo, StorageType};
 use nats_server::raft::core::{Position, Snapshot};
 use nats_server::raft::log::{Finding, Log, LogError, Opened, Options};
 use nats_server::raft::wire::{AppendEntry, Batch, EntryKind, Header, PeerId, PeerState};
+use nats_server::store::file::{crypt::KeyRing, store};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -398,4 +400,24 @@ fn damaged_members_are_told_from_those_that_upstream_has_changed() {
     members.peers[2] = peer(b'D');
     group.fs.write(&path, &members.encode(), 0).unwrap();
     assert_eq!(group.open().saved.peers, members);
+}
+
+#[test]
+fn a_log_in_aes_opens_whole_and_gets_the_cipher_that_upstream_reads() {
+    let mut group = Group::new(false);
+    group.filled(20, 20).stop().unwrap();
+    let keys =
+        KeyRing::new("G", &"key".to_owned().into(), &Default::default(), StoreCipher::Aes).unwrap();
+    group.options.keys = Some(Arc::new(keys.clone()));
+    let cipher =
+        || keys.open("G", &group.fs.read(Path::new("/G/meta.key")).unwrap()).unwrap().cipher();
+    // Earlier releases gave the entries the configured cipher.
+    let options = store::Options { keys: group.options.keys.clone(), block_len_max: None };
+    store::FileStore::open(&env(&group.fs), Path::new(DIR), options, NOW).unwrap();
+    assert_eq!(cipher(), StoreCipher::Aes);
+    let saved = group.open().saved;
+    assert_eq!(
+        (saved.terms.last().index, saved.doubtful, cipher()),
+        (20, false, StoreCipher::ChaCha)
+    );
 }

@@ -20,7 +20,7 @@ async fn start_all(cx: &Cx, target: &Target, ports: [u16; 3]) -> (Vec<Server>, J
     for (at, port) in ports.iter().enumerate() {
         let name = name(at);
         let config = format!(
-            "server_name: {name}\njetstream {{ {log} store_dir: '{{dir}}/{name}', key: secret }}\n\
+            "server_name: {name}\njetstream {{ {log} store_dir: '{{dir}}/{name}', key: k, cipher: aes }}\n\
              cluster {{ name: C, listen: '127.0.0.1:{port}', routes: {routes:?} }}"
         );
         let server = cx.launch().config(&config).start_as(target).await;

@@ -29,6 +29,7 @@ pub use snapshots::{Writer as SnapshotWriter, decode as decode_snapshot};
 
 use crate::base::Env;
 use crate::base::fs::File;
+use crate::config::jetstream::StoreCipher;
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, StreamState};
 use crate::raft::core::{Position, Saved, Snapshot, Terms};
 use crate::raft::wire::{AppendEntry, DecodeError, EntryKind, PeerId, PeerState};
@@ -730,7 +731,9 @@ fn is_doubtful(
 }
 
 fn store_options(options: &Options) -> store::Options {
-    store::Options { keys: options.keys.clone(), block_len_max: options.block_len_max }
+    // Upstream ignores `cipher` for Raft logs, and does not start with one in AES.
+    let keys = options.keys.as_ref().map(|keys| Arc::new(keys.with_cipher(StoreCipher::ChaCha)));
+    store::Options { keys, block_len_max: options.block_len_max }
 }
 
 fn open_entries(

@@ -78,6 +78,11 @@ impl KeyRing {
         (!key.is_empty()).then(|| Self { owner: owner.to_owned(), key, previous, cipher })
     }
 
+    /// The same keys with another cipher.
+    pub fn with_cipher(&self, cipher: StoreCipher) -> Self {
+        Self { cipher, ..self.clone() }
+    }
+
     /// Opens the key file of an asset. The asset's name is `<stream>`, `<stream>:<block>` or
     /// `<stream>.<consumer>`.
     ///
