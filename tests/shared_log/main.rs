@@ -1,4 +1,4 @@
-//! The log that all Raft groups share, on a disk that crashes at every operation and flips every bit.
+//! The log that all Raft groups share, on a disk that crashes at every operation and flips bits.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 

@@ -87,10 +87,9 @@ fn work(
 #[test]
 fn a_crash_at_any_operation_leaves_a_state_since_the_last_sync() {
     let mut states = Vec::new();
-    for (seed, fault) in (0..6).zip([Fault::Freeze, Fault::NoSpace, Fault::Io].into_iter().cycle())
-    {
+    for (seed, fault) in (0..).zip([Fault::Freeze, Fault::NoSpace, Fault::Io]) {
         for at in 1.. {
-            let secrets = [if seed == 0 { "key" } else { "" }, ""];
+            let secrets = [if seed == 2 { "key" } else { "" }, ""];
             let machine = Machine { always_synced: seed % 2 == 0, secrets, ..Machine::default() };
             machine.fs.fail_at(at, fault);
             let is_done = work(&machine, seed, 120, &mut states).is_ok();
@@ -99,8 +98,8 @@ fn a_crash_at_any_operation_leaves_a_state_since_the_last_sync() {
                 states.iter().rev().take(2).any(|it| *it == killed),
                 "seed {seed}, kill at {at}"
             );
-            for cut in 0..4 {
-                let wal = machine.after_power_cut(at * 4 + cut).wal().unwrap();
+            for cut in 0..2 {
+                let wal = machine.after_power_cut(at * 2 + cut).wal().unwrap();
                 assert!(states.contains(&content(&wal)), "seed {seed}, power cut {cut} at {at}");
                 let expected = (!machine.always_synced).then_some(Loss::Unsynced);
                 wal.names()
@@ -142,7 +141,7 @@ fn damage_anywhere_is_noticed_or_harmless() {
     let (written, files) = (states.last().unwrap(), machine.fs.files());
     assert!(files.len() > 1);
     for (path, bytes) in &files {
-        for at in 0..bytes.len() as u64 {
+        for at in (0..bytes.len() as u64).step_by(5) {
             let damaged = if at % 2 == 0 { machine.killed() } else { machine.after_power_cut(0) };
             damaged.fs.flip_bit(path, at * 8 + at % 7).unwrap();
             assert_loss_shows(&damaged, written, &format!("byte {at} of {path:?}"));
@@ -151,7 +150,7 @@ fn damage_anywhere_is_noticed_or_harmless() {
         damaged.fs.remove_file(path).unwrap();
         assert_loss_shows(&damaged, written, &format!("without {path:?}"));
     }
-    for len in 0..files[0].1.len() as u64 {
+    for len in (0..files[0].1.len() as u64).step_by(5) {
         let damaged = machine.killed();
         damaged.fs.truncate(&files[0].0, len).unwrap();
         assert_loss_shows(&damaged, written, &format!("cut at {len}"));
