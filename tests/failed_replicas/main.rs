@@ -6,6 +6,7 @@
 mod backlogs;
 mod failover;
 mod power_cuts;
+mod restores;
 
 use nats_server::Server;
 use nats_server::base::sim::{Death, Delay, Process, Settings, World};

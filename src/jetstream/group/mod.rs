@@ -218,6 +218,9 @@ impl Group {
         let is_new = start.new && !start.joins;
         let mut core = Core::new(now, start);
         core.set_assigned(setup.assigned);
+        if setup.awaits_state {
+            core.await_initial_state();
+        }
         core.note_absent_since(node.groups.absent_since(&setup.name, now));
         if core.is_doubtful() {
             opened.log.doubt(core.forgot_term())?;

@@ -25,6 +25,8 @@ pub struct GroupSetup {
     pub maybe_lost: bool,
     /// The group has data that this member lacks.
     pub joins: bool,
+    /// The first leader will propose that data as a snapshot.
+    pub awaits_state: bool,
     /// The meta layer controls the membership.
     pub managed: bool,
     /// This member never leads.
@@ -62,6 +64,7 @@ impl GroupSetup {
             existed: !is_new,
             maybe_lost: false,
             joins: assigned.scale_up && !has_initial_state && !all_have_data,
+            awaits_state: false,
             managed: true,
             observer: false,
             preferred: PeerId::decode(preferred.as_bytes()),

@@ -175,6 +175,12 @@ impl RaftGroup {
         self.name = group_name(kind, size, self.store, &mut stamp.rng);
     }
 
+    /// The only server that had data when the group began with all its peers, as after a restore.
+    pub fn founder(&self) -> Option<PeerId> {
+        PeerId::decode(self.preferred.as_bytes())
+            .filter(|_| self.scale_up && self.desired.is_none())
+    }
+
     /// Takes peers out of a changing group at once. If none with the data is left, the group begins
     /// without it.
     pub fn remove(&mut self, peers: &[String]) {

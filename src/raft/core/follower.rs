@@ -273,7 +273,9 @@ impl Core {
         self.terms.push(entry.header.term);
         let index = self.last().index;
         assert_eq!(index, entry.index(), "entries are stored in order");
-        self.has_data(now);
+        let is_of_election =
+            |it: Entry<'_>| matches!(it.kind, EntryKind::PeerState | EntryKind::LeaderTransfer);
+        self.has_data(now, entry.entries().all(is_of_election));
         let before = self.members.size();
         for item in entry.entries() {
             if let Some(change) = Change::of(&item) {

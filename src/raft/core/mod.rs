@@ -198,6 +198,8 @@ pub struct Core {
     leader_at: Option<u64>,
     initializing: bool,
     joining: bool,
+    /// See [`Core::await_initial_state`].
+    awaits_state: bool,
     /// Whether the owner wants this member to be the first leader.
     preferred: bool,
 
@@ -285,6 +287,7 @@ impl Core {
             leader_at: None,
             initializing,
             joining,
+            awaits_state: false,
             preferred: false,
             members,
             assigned: Vec::new(),
@@ -483,10 +486,17 @@ impl Core {
         self.doubtful || (self.last().index == 0 && !self.initializing)
     }
 
+    /// Keeps a joining member from leading while its log has only the entries of elections. The first
+    /// leader may end before it has proposed the state that only its owner has.
+    pub fn await_initial_state(&mut self) {
+        self.awaits_state = true;
+    }
+
     /// Notes that the log is not empty any more.
-    fn has_data(&mut self, now: Mono) {
+    fn has_data(&mut self, now: Mono, is_of_election: bool) {
         self.initializing = false;
-        if mem::take(&mut self.joining) {
+        self.awaits_state &= is_of_election;
+        if !self.awaits_state && mem::take(&mut self.joining) {
             self.set_observer(now, false);
         }
     }

@@ -138,8 +138,9 @@ impl Stream {
         is_new: bool,
     ) -> Result<(), LogError> {
         // A new stream with messages comes from an archive. A single peer may have stopped while it
-        // began to scale up.
-        let is_first = is_new || assignment.group.peers.len() == 1;
+        // began to scale up, and a founder before it proposed its state.
+        let group = &assignment.group;
+        let is_first = is_new || group.peers.len() == 1 || group.founder() == Some(node.id);
         self.start_replica(node, assignment, is_new, is_first && self.state().last_seq > 0)
     }
 
@@ -278,9 +279,14 @@ impl Replica {
         let labels =
             [("type", "stream"), ("account", assignment.account()), ("stream", &stream.name)];
         let has_initial_state = self.has_initial_state.load(Ordering::Acquire);
-        let setup = GroupSetup::of(group, group.store, &labels, is_new, has_initial_state);
+        let node = self.node().ok_or(LogError::NoPeers)?;
+        let setup = GroupSetup {
+            // Only our servers are sure to propose a state, also an empty one.
+            awaits_state: group.founder().is_some_and(|founder| node.peers().is_ours(founder)),
+            ..GroupSetup::of(group, group.store, &labels, is_new, has_initial_state)
+        };
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
-        let group = Group::start(&self.node().ok_or(LogError::NoPeers)?, setup, owner)?;
+        let group = Group::start(&node, setup, owner)?;
         self.lifecycle.join(&group);
         self.check_holes(stream);
         if !is_new {

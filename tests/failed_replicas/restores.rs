@@ -1,0 +1,63 @@
+//! A restored stream outlasts the end of the only server that has its messages.
+
+use super::{Cluster, MILLI, SETTLE, with_cluster_in};
+use nats_server::base::sim::{Death, Delay, Settings};
+use serde_json::{Value, json};
+
+impl Cluster {
+    /// Publishes, and returns the first payload that arrives on `awaited`.
+    async fn first_payload(&self, subject: &str, body: &[u8], awaited: &str) -> Vec<u8> {
+        let socket = self.client.env().net().connect("n0", 4222).await.unwrap();
+        socket.write_all(format!("CONNECT {{}}\r\nSUB {awaited} 1\r\n").as_bytes()).await.unwrap();
+        self.world.sleep(50 * MILLI).await;
+        let line = format!("PUB {subject} r {}\r\n", body.len());
+        socket.write_all(&[line.as_bytes(), body, b"\r\n"].concat()).await.unwrap();
+        let (mut seen, mut chunk) = (Vec::new(), [0; 4096]);
+        while let Some(Ok(len @ 1..)) =
+            self.world.timeout(500 * MILLI, socket.read(&mut chunk)).await
+        {
+            seen.extend(&chunk[..len]);
+        }
+        let message = &seen[memchr::memmem::find(&seen, b"MSG ").unwrap()..];
+        let (line, rest) = message.split_at(memchr::memchr(b'\n', message).unwrap() + 1);
+        let len = str::from_utf8(line).unwrap().split_whitespace().last().unwrap().parse().unwrap();
+        rest[..len].to_vec()
+    }
+}
+
+#[test]
+fn no_empty_replica_leads_after_the_restoring_server_has_died() {
+    let network = Delay { usual: 5 * MILLI, rare: 5 * MILLI, rare_one_in: 2 };
+    with_cluster_in(Settings { network, ..Settings::default() }, async |cluster| {
+        cluster.create(3).await;
+        assert_eq!(cluster.publish().await, Some(1));
+        let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+        let archive = cluster
+            .first_payload("$JS.API.STREAM.SNAPSHOT.S", br#"{"deliver_subject":"d"}"#, "d")
+            .await;
+        cluster.send("PUB $JS.API.STREAM.DELETE.S r 0\r\n\r\n").await;
+        let request = json!({"config": info["config"], "state": info["state"]}).to_string();
+        let answer =
+            cluster.first_payload("$JS.API.STREAM.RESTORE.S", request.as_bytes(), "r").await;
+        let answer: Value = serde_json::from_slice(&answer).unwrap();
+        let upload = answer["deliver_subject"].as_str().unwrap();
+        cluster.first_payload(upload, &archive, "r").await;
+        let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+        socket.write_all(format!("PUB {upload} r 0\r\n\r\n").as_bytes()).await.unwrap();
+        let status = |at: usize| {
+            let stream = cluster.servers[at].1.jetstream()?.account("$G")?.stream("S").ok()?;
+            Some(stream.replica()?.group()?.status())
+        };
+        let end = cluster.world.now() + SETTLE;
+        while (0..3).filter_map(status).filter(|it| it.last.1 > 0).count() < 2 {
+            assert!(cluster.world.now() < end);
+            cluster.world.sleep(MILLI / 20).await;
+        }
+        let founder = (0..3).find(|at| status(*at).is_some_and(|it| it.is_leader)).unwrap();
+        cluster.servers[founder].0.die(Death::Kill);
+        cluster.world.sleep(SETTLE).await;
+        cluster.restart(founder).await;
+        assert_eq!([0, 1, 2].map(|at| cluster.stream(at).state().messages), [1; 3]);
+        assert_eq!(cluster.publish().await, Some(2));
+    });
+}
