@@ -13,9 +13,15 @@ const OURS: usize = 0;
 const THEIRS: usize = 1;
 
 fn mixed(upstream: &Path) -> Vec<Server> {
-    cluster_of(3, &config(), |server, at, _| {
+    let servers = cluster_of(3, &config(), |server, at, _| {
         server.program = (at != OURS).then(|| upstream.to_owned());
-    })
+    });
+    let (mut client, probe) = (servers[OURS].client("a"), json!({"name": "P", "num_replicas": 3}));
+    eventually("the meta leader places streams on all servers", || {
+        client.api("STREAM.CREATE.P", &probe)["error"].is_null().then_some(())
+    });
+    client.api_ok("STREAM.DELETE.P", &json!({}));
+    servers
 }
 
 impl Scene {
