@@ -107,7 +107,7 @@ fn votes_in_the_shared_log_wait_for_a_sync_and_share_it() {
         cluster.servers[at].0.die(Death::Kill);
         cluster.world.sleep(200 * MILLI).await;
         assert_eq!(led(), before);
-        cluster.world.sleep(1500 * MILLI).await;
+        cluster.world.sleep(800 * MILLI).await;
         assert_eq!(led(), 62);
     });
 }
