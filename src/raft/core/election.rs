@@ -198,6 +198,10 @@ impl Core {
             return;
         }
         if response.term > self.term {
+            // A restarted leader plans an early campaign, which in this term would depose its successor.
+            if self.is_pre_voting() && !self.had_leader {
+                self.reset_election(now, ELECTION_TIMEOUT);
+            }
             self.follow(now, None);
             self.end_catch_up();
             self.enter_term(response.term);
