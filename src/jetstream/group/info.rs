@@ -132,10 +132,11 @@ impl Node {
     /// A stream and its mirrors, the nearest to the client first. Empty if there are no mirrors.
     pub fn alternates(&self, client: &Requester, stream: &str) -> Vec<Alternate> {
         let (table, options) = (self.table(), self.ctx.options.load());
-        let copies = table.of_account(client.account()).map(|one| &one.stream).filter(|one| {
-            one.config.name == stream
-                || one.config.mirror.as_ref().is_some_and(|mirror| mirror.name == stream)
-        });
+        let configs = table.configs(client.account());
+        let names: std::collections::BTreeSet<_> =
+            configs.mirrors_of(stream).chain([stream]).collect();
+        let copies =
+            names.iter().filter_map(|name| Some(&table.get(client.account(), name)?.stream));
         let mut all: Vec<_> = copies
             .map(|one| Alternate {
                 name: one.config.name.clone(),

@@ -22,6 +22,7 @@
 //! | [`stream_config`] | defaults and checks of a stream's configuration |
 //! | [`table`] | the table of all assignments |
 //! | [`table_lease`] | whether this server's copy of it is recent |
+//! | [`loads`] | what it assigns to each server |
 //! | [`table_size`] | the limits of its size |
 
 pub mod assignment;
@@ -33,6 +34,7 @@ pub mod extensions;
 pub mod identity;
 pub mod legacy;
 pub mod lifecycle;
+pub mod loads;
 pub mod meta_state;
 pub mod migration;
 pub mod moves;

@@ -1,6 +1,7 @@
 //! Which servers get a stream. Go: `selectPeerGroup`.
 
 use super::assignment::{RaftGroup, StreamAssignment};
+use super::loads::Load;
 use super::peers::{Peer, PeerCapacity, Peers};
 use super::table::Table;
 use crate::base::Rng;
@@ -8,7 +9,7 @@ use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{StorageType, StreamConfig};
 use crate::raft::wire::PeerId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Servers with this tag get no streams.
 const EXCLUDED: &str = "!jetstream";
@@ -80,16 +81,6 @@ struct Candidate {
     load: Load,
 }
 
-/// A server's load according to the table. Its own statistics would lag behind a burst of requests.
-#[derive(Clone, Copy, Default)]
-struct Load {
-    streams: usize,
-    /// Streams with more than one peer.
-    replicated: usize,
-    /// Bytes of one kind of storage.
-    reserved: u64,
-}
-
 impl Placer<'_> {
     /// The servers for a new stream: in the cluster that it names, else in that of the client, else
     /// in another one near it.
@@ -154,9 +145,9 @@ impl Placer<'_> {
     ) -> Result<(), ApiError> {
         let more = new.max_bytes.max(0) - stream.config.max_bytes.max(0);
         let Ok(more @ 1..) = u64::try_from(more) else { return Ok(()) };
-        let (loads, in_files) = (self.loads(new.storage), new.storage == StorageType::File);
+        let in_files = new.storage == StorageType::File;
         let lacks_room = |peer: &&String| {
-            let reserved = loads.get(peer.as_str()).map_or(0, |load| load.reserved);
+            let reserved = self.table.load(peer).reserved(new.storage);
             let room = self.peers.find(peer).and_then(|peer| peer.room);
             // As on the server itself, only reservations count.
             room.is_some_and(|room| {
@@ -205,23 +196,6 @@ impl Placer<'_> {
         }
     }
 
-    fn loads(&self, storage: StorageType) -> BTreeMap<&str, Load> {
-        let mut loads = BTreeMap::<&str, Load>::new();
-        for stream in self.table.all().map(|one| &one.stream) {
-            let peers = stream.group.target().0;
-            let bytes = u64::try_from(stream.config.max_bytes)
-                .ok()
-                .filter(|_| stream.config.storage == storage);
-            for peer in peers {
-                let load = loads.entry(peer).or_default();
-                load.streams += 1;
-                load.replicated += usize::from(peers.len() > 1);
-                load.reserved = load.reserved.saturating_add(bytes.unwrap_or(0));
-            }
-        }
-        loads
-    }
-
     /// Whether a server seems to be down, so that others are to be preferred.
     pub fn is_unreachable(&self, peer: &str) -> bool {
         self.unreachable.iter().any(|id| id.0 == peer.as_bytes())
@@ -252,7 +226,6 @@ impl Placer<'_> {
         if existing.len() >= wanted {
             return Some(existing[..wanted].to_vec());
         }
-        let loads = self.loads(config.storage);
         let tags = config.placement.as_ref().map_or(&[][..], |placement| &placement.tags);
         let named = tags.iter().any(|tag| tag.trim_start_matches('!').starts_with(self.unique_tag));
         let unique = Some(self.unique_tag).filter(|tag| !tag.is_empty() && !named);
@@ -294,8 +267,9 @@ impl Placer<'_> {
             if !matches(&peer.tags, tags, reasons) {
                 continue;
             }
-            let load = loads.get(&*own).copied().unwrap_or_default();
-            let free = room.free(config.storage == StorageType::File, load.reserved);
+            let load = self.table.load(&own);
+            let free =
+                room.free(config.storage == StorageType::File, load.reserved(config.storage));
             if u64::try_from(config.max_bytes).is_ok_and(|bytes| bytes > free) {
                 reasons.storage = true;
                 continue;

@@ -3,6 +3,7 @@
 
 use super::assignment::{Assigned, ConsumerAssignment, RaftGroup, StreamAssignment, read_raw};
 use super::catalog::Catalog;
+use super::loads::{Load, Loads};
 use super::table_size::{self, TableSize};
 use crate::base::json;
 use crate::jetstream::common::requester::Requester;
@@ -103,6 +104,7 @@ impl Change {
 pub struct Table {
     streams: BTreeMap<String, BTreeMap<String, Assigned>>,
     catalogs: BTreeMap<String, Arc<Catalog>>,
+    loads: Loads,
     size: TableSize,
 }
 
@@ -165,6 +167,11 @@ impl Table {
     /// The configurations of an account's streams.
     pub fn configs(&self, account: &str) -> Arc<Catalog> {
         self.catalogs.get(account).cloned().unwrap_or_default()
+    }
+
+    /// What is assigned to the server with this peer id.
+    pub fn load(&self, peer: &str) -> Load {
+        self.loads.of(peer)
     }
 
     /// Checks that the table stays within its limits with `change`.
@@ -248,18 +255,22 @@ impl Table {
             Change::Stream(stream) | Change::StreamUpdate(stream) => {
                 let streams = self.streams.entry(account.to_owned()).or_default();
                 match streams.get_mut(name) {
-                    Some(known) => known.stream = stream.clone(),
+                    Some(known) => {
+                        self.loads.remove(&known.stream);
+                        known.stream = stream.clone();
+                    }
                     None if matches!(change, Change::StreamUpdate(_)) => return,
                     None => {
                         let new = Assigned { stream: stream.clone(), consumers: BTreeMap::new() };
                         streams.insert(name.to_owned(), new);
                     }
                 }
+                self.loads.insert(stream);
                 self.catalog_mut(account).insert(stream.config.clone());
             }
             Change::StreamGone(_) => {
                 if let Some(streams) = self.streams.get_mut(account) {
-                    streams.remove(name);
+                    streams.remove(name).inspect(|gone| self.loads.remove(&gone.stream));
                     if streams.is_empty() {
                         self.streams.remove(account);
                         self.catalogs.remove(account);
@@ -355,6 +366,7 @@ impl Table {
             let (account, one) = (stream.account().to_owned(), Assigned { stream, consumers });
             table.size.add(&account, table_size::of_assigned(&one));
             table.size.add_tokens(&account, table_size::filter_tokens(one.consumers.values()));
+            table.loads.insert(&one.stream);
             table.catalog_mut(&account).insert(one.stream.config.clone());
             table.streams.entry(account).or_default().insert(name.clone(), one);
         }
@@ -368,7 +380,7 @@ mod tests {
     use crate::model::{ConsumerConfig, StreamConfig};
 
     fn group(name: &str) -> RaftGroup {
-        RaftGroup { name: name.to_owned(), ..RaftGroup::default() }
+        RaftGroup { name: name.to_owned(), peers: vec!["peer".to_owned()], ..RaftGroup::default() }
     }
 
     #[test]
@@ -385,6 +397,7 @@ mod tests {
         let mut table = Table::default();
         for change in [
             Change::Stream(Arc::new(stream.clone())),
+            Change::StreamUpdate(Arc::new(stream.clone())),
             Change::Consumer(Arc::new(consumer("c"))),
             Change::ConsumerGone(Arc::new(consumer("other"))),
         ] {
@@ -397,10 +410,12 @@ mod tests {
         assert_eq!(read.encode(), table.encode());
         assert_eq!(read.consumer("A", "S", "D").unwrap().config.durable_name, "D");
         assert!(read.configs("A").get("S").is_some() && read.catalogs == table.catalogs);
+        assert_eq!((read.load("peer").streams, &read.loads), (1, &table.loads));
         assert_eq!(read.size, table.size);
         assert_ne!(table.size, TableSize::default());
         table.apply(&Change::StreamGone(Arc::new(stream)));
         assert_eq!(table.size, TableSize::default());
+        assert_eq!(table.loads, Loads::default());
         assert!(table.encode().is_empty() && table.catalogs.is_empty());
         assert!(Change::decode(b"").is_err() && Change::decode(b"\x63{}").is_err());
         assert!(Table::decode(b"damaged").is_err());

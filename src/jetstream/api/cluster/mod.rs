@@ -102,9 +102,8 @@ impl service::ClusterStreams for ClusterApi {
     }
 
     fn acknowledge(&self, account: &str, to: &[u8]) -> bool {
-        let table = self.node.table();
-        let mut configs = table.of_account(account).map(|one| &one.stream.config);
-        configs.any(|config| {
+        let configs = self.node.table().configs(account);
+        configs.candidates(&[String::from_utf8_lossy(to).into_owned()]).any(|config| {
             !config.no_ack && config.subjects.iter().any(|own| subject::matches(to, own.as_bytes()))
         })
     }
