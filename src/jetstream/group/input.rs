@@ -100,7 +100,12 @@ impl Service for Group {
         Hears::Servers
     }
 
-    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        // A leader ignores its own entries, so they need no copy.
+        let is_echo = by.posted && arrivals.iter().all(|one| one.sub.sid() == ENTRIES);
+        if is_echo && !self.mailbox.is_busy() && self.state.lock().core.is_leader() {
+            return;
+        }
         self.dispatch(arrivals.iter().filter_map(Input::read), posts);
     }
 }

@@ -174,7 +174,7 @@ impl EventQueue {
 /// others lack.
 fn embedded_snapshot(entry: &AppendEntry) -> Option<Snapshot> {
     let is_snapshot = |kind| matches!(kind, EntryKind::Snapshot | EntryKind::OldSnapshot);
-    let item = entry.entries().find(|item| is_snapshot(item.kind))?;
+    let item = entry.control_entries().find(|item| is_snapshot(item.kind))?;
     let data = entry.bytes().slice_ref(item.data);
     let (term, index) = (entry.header.term, entry.index());
     Some(Snapshot { term, index, peers: PeerState::default(), data })
@@ -211,6 +211,9 @@ impl State {
             };
         }
         self.events.busy = event.is_some();
+        if event.is_none() {
+            self.events.consecutive = 0;
+        }
         self.events.end = event.as_ref().and_then(Event::end);
         Ok(event)
     }
@@ -222,7 +225,7 @@ impl State {
         while next <= last && entries.len() < BATCH_MAX.0 && bytes < BATCH_MAX.1 {
             let entry = self.entry(next)?;
             assert_eq!(entry.index(), next, "committed entries are applied in order");
-            if entry.entries().any(|item| matches!(item.kind, EntryKind::Unknown(_))) {
+            if entry.control_entries().any(|item| matches!(item.kind, EntryKind::Unknown(_))) {
                 if entries.is_empty() {
                     return Err(LogError::Unreadable);
                 }

@@ -277,7 +277,7 @@ impl Core {
             |it: Entry<'_>| matches!(it.kind, EntryKind::PeerState | EntryKind::LeaderTransfer);
         self.has_data(now, entry.entries().all(is_of_election));
         let before = self.members.size();
-        for item in entry.entries() {
+        for item in entry.control_entries() {
             if let Some(change) = Change::of(&item) {
                 self.members.append(index, change);
             }
@@ -289,7 +289,7 @@ impl Core {
     /// Campaigns if the entry transfers leadership to this member.
     fn check_leader_transfer(&mut self, now: Mono, entry: &AppendEntry) {
         let chosen = Entry { kind: EntryKind::LeaderTransfer, data: &self.id.0 };
-        if !self.observer && entry.entries().any(|entry| entry == chosen) {
+        if !self.observer && entry.control_entries().any(|entry| entry == chosen) {
             self.campaign_as_successor(now);
         }
     }

@@ -112,6 +112,8 @@ pub struct AppendEntry {
     /// Everything but the entries.
     pub header: Header,
     count: u16,
+    /// See [`AppendEntry::control_entries`].
+    has_control: bool,
     /// Where the entries end in `bytes`.
     end: usize,
     bytes: Bytes,
@@ -132,13 +134,14 @@ impl AppendEntry {
         let [term, commit, prev_term, prev_index] =
             [cursor.u64()?, cursor.u64()?, cursor.u64()?, cursor.u64()?];
         let count = cursor.u16()?;
+        let mut has_control = false;
         for _ in 0..count {
-            entry(&mut cursor)?;
+            has_control |= entry(&mut cursor)?.kind != EntryKind::Normal;
         }
         let end = bytes.len() - cursor.rest().len();
         let leader_term = cursor.uvarint().unwrap_or(0);
         let header = Header { leader, term, commit, prev_term, prev_index, leader_term };
-        Some(Self { header, count, end, bytes })
+        Some(Self { header, count, has_control, end, bytes })
     }
 
     /// A message without entries.
@@ -172,6 +175,11 @@ impl AppendEntry {
         std::iter::from_fn(move || entry(&mut cursor))
     }
 
+    /// The entries other than [`EntryKind::Normal`]. Without any, this takes no walk.
+    pub fn control_entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        self.entries().take_while(|_| self.has_control).filter(|it| it.kind != EntryKind::Normal)
+    }
+
     /// Encodes the message for a catch-up, with the sending leader's `term` appended.
     pub fn encode_for_catch_up(&self, term: u64) -> Bytes {
         let mut out = Vec::with_capacity(self.end + 10);
@@ -201,12 +209,16 @@ fn entry<'a>(cursor: &mut Cursor<'a>) -> Option<Entry<'a>> {
 #[derive(Clone, Debug)]
 pub struct Batch {
     count: u16,
+    has_control: bool,
     bytes: Vec<u8>,
 }
 
 impl Default for Batch {
     fn default() -> Self {
-        Self { count: 0, bytes: vec![0; HEADER_LEN] }
+        // With room for the term at the end, which is all that a heartbeat adds.
+        let mut bytes = Vec::with_capacity(HEADER_LEN + 1);
+        bytes.resize(HEADER_LEN, 0);
+        Self { count: 0, has_control: false, bytes }
     }
 }
 
@@ -228,10 +240,12 @@ impl Batch {
             return false;
         }
         let encoded = u32::try_from(len + 1).expect("the length was checked");
+        self.bytes.reserve(size_of_val(&encoded) + len + 2);
         self.bytes.extend_from_slice(&encoded.to_le_bytes());
         self.bytes.push(kind.code());
         parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
         self.count += 1;
+        self.has_control |= kind.code() != EntryKind::Normal.code();
         true
     }
 
@@ -261,6 +275,12 @@ impl Batch {
         self.bytes[HEADER_LEN - 2..HEADER_LEN].copy_from_slice(&self.count.to_le_bytes());
         let end = self.bytes.len();
         codec::put_uvarint(&mut self.bytes, header.leader_term);
-        AppendEntry { header, count: self.count, end, bytes: self.bytes.into() }
+        AppendEntry {
+            header,
+            count: self.count,
+            has_control: self.has_control,
+            end,
+            bytes: self.bytes.into(),
+        }
     }
 }
