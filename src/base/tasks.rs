@@ -72,10 +72,39 @@ pub(super) fn pause(duration: Duration) {
     });
 }
 
+/// Lets other threads run. A simulation has none, and would only give its time to other programs.
+pub fn yield_thread() {
+    if sim::current().is_none() {
+        std::thread::yield_now();
+    }
+}
+
 /// Half of the machine's cores, at least one. Limits long computations, so that the network keeps
 /// the others.
 pub fn half_the_cores(env: &Env) -> usize {
     (cores(env) / 2).max(1)
+}
+
+/// Does work that mostly waits for the disk on several threads, so that its syncs overlap. Blocks.
+pub fn for_each_in_parallel<T: Sync>(env: &Env, items: &[T], work: impl Fn(&T) + Sync) {
+    const THREADS_MAX: usize = 16;
+    let (next, runtime) = (AtomicUsize::new(0), Handle::try_current().ok());
+    let run = || {
+        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+            work(item);
+        }
+    };
+    let helpers = if env.is_simulated() { 0 } else { THREADS_MAX.min(items.len() / 4) };
+    std::thread::scope(|scope| {
+        for _ in 0..helpers {
+            // Without more threads, those that run do all the work.
+            let _ = std::thread::Builder::new().name("disk".to_owned()).spawn_scoped(scope, || {
+                let _runtime = runtime.as_ref().map(Handle::enter);
+                run();
+            });
+        }
+        run();
+    });
 }
 
 /// A group of tasks that are cancelled together.

@@ -126,7 +126,7 @@ impl Member {
     fn gather(&self) -> u64 {
         let mut target = self.asked.lock().seq;
         for _ in 0..GATHER_MAX {
-            std::thread::yield_now();
+            crate::base::tasks::yield_thread();
             let now = self.asked.lock().seq;
             if now == target {
                 break;

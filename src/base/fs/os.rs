@@ -198,6 +198,11 @@ impl Fs for OsFs {
     }
 
     fn sync_tree(&self, path: &Path) -> io::Result<()> {
+        // A sync of the file system also waits for all that other programs have written.
+        const FEW: usize = 10;
+        if !self.read_dir(path).is_ok_and(|entries| entries.len() > FEW) {
+            return super::sync_each(self, path);
+        }
         match long_step::run(|| host::sync_file_system(path)) {
             Err(e) if e.kind() == io::ErrorKind::Unsupported => super::sync_each(self, path),
             synced => synced,

@@ -4,6 +4,7 @@ use super::Stream;
 use super::configure::remove_folder;
 use super::transfers::Transfers;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tasks::for_each_in_parallel;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::common::account::AccountContext;
 use crate::jetstream::errors::{self, ApiError};
@@ -73,7 +74,8 @@ impl JsAccount {
         }
         let streams = std::mem::take(&mut *self.streams.lock());
         streams.keys().for_each(|name| self.update_catalog(name));
-        streams.into_values().for_each(|stream| stream.stop());
+        let streams: Vec<_> = streams.into_values().collect();
+        for_each_in_parallel(&self.ctx.hub.env, &streams, |stream| stream.stop());
         let offline: Vec<_> = self.offline.lock().keys().cloned().collect();
         offline.iter().for_each(|name| _ = self.end_offline(name));
     }
