@@ -288,6 +288,11 @@ pub trait StreamStore: Send {
     fn skip_many(&mut self, seq: u64, count: u64, now_ns: i64) -> Result<(), StoreError>;
     /// Writes all buffered data.
     fn flush(&mut self) -> Result<(), StoreError>;
+    /// Takes the place of a flush if some, but fewer than `max` bytes are buffered, and returns
+    /// whether it did. The caller has another copy, so they stay readable if their write fails.
+    fn defer_flush(&mut self, _max: u64) -> bool {
+        false
+    }
     /// Lets new messages exceed the limits until [`StreamStore::resume_limits`]. Returns false,
     /// and does nothing, if the store does not outlive a crash.
     fn defer_limits(&mut self) -> bool {
@@ -307,6 +312,18 @@ pub trait StreamStore: Send {
         start: u64,
         out: &mut StoredMessage,
     ) -> Result<(), StoreError>;
+    /// Lists the matches from `start` on, if the index of subjects knows them all. Reads no message.
+    fn list_matches(
+        &self,
+        _filter: Filter<'_>,
+        _start: u64,
+    ) -> Option<super::lookahead::Lookahead> {
+        None
+    }
+    /// In a store that lists matches, this changes before a sequence gets another message.
+    fn epoch(&self) -> u64 {
+        0
+    }
     /// Reads the last message up to `start` that matches the filter.
     fn load_prev(
         &mut self,

@@ -1,8 +1,10 @@
-//! What a power cut on all servers leaves of acknowledged messages.
+//! What a kill or a power cut on all servers leaves of acknowledged messages.
 
-use super::{Cluster, SETTLE, start_syncing, with_cluster};
+use super::{Cluster, MILLI, SETTLE, start_syncing, with_cluster};
+use nats_server::base::fs::Fs;
 use nats_server::base::sim::Death;
 use serde_json::json;
+use std::path::Path;
 
 /// The first process leaves the message unsynced, like one that is killed between write and sync.
 #[test]
@@ -49,4 +51,34 @@ fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
             assert_eq!(info["state"]["messages"], 20, "{info}");
         });
     }
+}
+
+#[test]
+fn messages_that_busy_replicas_have_not_written_yet_survive_a_kill() {
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        let written = |cluster: &Cluster| {
+            let block = Path::new("/data/jetstream/$G/streams/S/msgs/1.blk");
+            let bytes = cluster.servers[0].0.host().disk().read(block).unwrap();
+            bytes.windows(5).filter(|it| it == b"hello").count()
+        };
+        let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+        for before in [0, 20] {
+            cluster.world.sleep(300 * MILLI).await;
+            assert!(before == 0 || written(cluster) == before);
+            for _ in 0..20 {
+                socket.write_all(b"PUB S 5\r\nhello\r\n").await.unwrap();
+                cluster.world.sleep(5 * MILLI).await;
+            }
+        }
+        cluster.world.sleep(20 * MILLI).await;
+        assert!(cluster.stream(0).state().messages == 40 && written(cluster) < 40);
+        cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+        for at in 0..3 {
+            cluster.servers[at] = super::start(cluster.servers[at].0.host().start()).await;
+        }
+        cluster.world.sleep(SETTLE).await;
+        assert_eq!([0, 1, 2].map(|at| cluster.stream(at).state().messages), [40; 3]);
+        assert_eq!(written(cluster), 40);
+    });
 }

@@ -7,7 +7,9 @@ use crate::base::Env;
 use crate::model::Time;
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::record::Record;
-use crate::store::file::recover::{self, Damage, Options, RecoverError, Recovered, Remedy};
+use crate::store::file::recover::{
+    self, Damage, IndexUse, Options, RecoverError, Recovered, Remedy,
+};
 use crate::wire::subject;
 use data_encoding::BASE64;
 use serde::Serialize;
@@ -62,6 +64,12 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
     if damaged && !salvage {
         env.print_error("nats-server: the stream is damaged; --salvage prints what is readable\n");
         return Ok(DAMAGED);
+    }
+    if found.info.config.num_replicas > 1 && found.index != IndexUse::Sound {
+        env.print_error(
+            "nats-server: this replica was not stopped cleanly, so its last messages may be only in \
+             the Raft log; to include them, start its cluster and stop this server\n",
+        );
     }
     let mut written = Ok(());
     let all = filter == ">";

@@ -8,6 +8,7 @@ use super::{Core, Event, Held, Outlet, Source};
 use crate::base::long_step;
 use crate::jetstream::stream::removals::{REMEMBERED, gone};
 use crate::model::{AckPolicy, StreamState};
+use crate::store::lookahead::Lookahead;
 use crate::store::stream::{Filter, StoreError};
 
 /// Up to this many messages are always matched one by one.
@@ -18,6 +19,8 @@ const SUBJECTS_PER_MESSAGE: u64 = 2;
 const BYTES_PER_SUBJECT: u64 = 512;
 /// A measurement wears off by one for this many matched messages, since it may have been too high.
 const WEAR: u64 = 16;
+/// The matches are listed ahead if fewer than one in this many messages is one.
+const SPARSE: u64 = 8;
 
 /// The cached `num_pending`, and the stream state for which it is valid.
 #[derive(Debug, Default)]
@@ -36,6 +39,9 @@ pub struct Lag {
     break_even: u64,
     /// The units of work of the last recount.
     recount: u64,
+    lookahead: Option<Box<Lookahead>>,
+    /// The store is not asked for another one before this sequence.
+    listed_until: u64,
 }
 
 impl Lag {
@@ -178,9 +184,31 @@ impl Core {
         Ok(counted?.0)
     }
 
+    /// The next sequence that may match, by a list that costs one walk of the store's index.
+    fn next_listed(&mut self, source: &Source<'_>) -> Option<u64> {
+        let lag = Some(&mut self.lag).filter(|lag| lag.known)?;
+        let span = lag.counted.saturating_sub(self.next);
+        let pays = (FEW..span).contains(&lag.break_even) && (2..span / SPARSE).contains(&lag.left);
+        if pays && self.next >= lag.listed_until {
+            let filter = self.filters.get(&self.config);
+            let (list, units) = long_step::measure(|| source.store.list_matches(filter, self.next));
+            // A further list is worth its walk only if this one was.
+            let has_paid = |end: &u64| end.saturating_sub(self.next) > units / SUBJECTS_PER_MESSAGE;
+            lag.listed_until =
+                list.as_ref().map(Lookahead::end).filter(has_paid).unwrap_or(lag.counted);
+            lag.lookahead = list.map(Box::new);
+        }
+        let next = lag.lookahead.as_ref()?.next(self.next, source.store.epoch());
+        lag.lookahead.take_if(|list| next.is_none_or(|next| next == list.end()));
+        next
+    }
+
     /// Where the store should search for the next message. It would ask its index after a few
     /// messages that do not match, so this passes over them while that is cheaper.
-    pub(super) fn search_start(&self, source: &mut Source<'_>) -> u64 {
+    pub(super) fn search_start(&mut self, source: &mut Source<'_>) -> u64 {
+        if let Some(seq) = self.next_listed(source) {
+            return seq;
+        }
         let Lag { break_even, known, .. } = self.lag;
         if !known || break_even <= FEW {
             return self.next;
@@ -237,6 +265,8 @@ impl Core {
             gone,
             read: settled.then(|| source.removals.end()),
             known: true,
+            lookahead: None,
+            listed_until: 0,
             break_even: self.lag.break_even,
             recount: units + (self.first.len() + self.pending.len() + again) as u64,
         };

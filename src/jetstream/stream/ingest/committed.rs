@@ -8,6 +8,7 @@ use super::answers::AckFields;
 use super::check::{Checked, Origin, asked_ttl_s};
 use super::counters::Counter;
 use super::directives::{Directives, given};
+use super::timers::Task;
 use super::undecided::{Growth, Lookup};
 use super::{SLOW_TURN, Turn};
 use crate::base::Rng;
@@ -22,6 +23,13 @@ use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::stream::{Filter, StoreError, seq_max};
 use crate::wire::subject::split_return_path;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A busy replica writes its first few commits of each period at once, and the others together.
+const FLUSH_PERIOD: Duration = Duration::from_millis(200);
+const FLUSHES_PER_PERIOD: u32 = 2;
+/// It writes earlier once it has so many bytes.
+const FLUSH_BYTES: u64 = 64 << 10;
 
 /// The result of applying committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +133,7 @@ impl Stream {
         let (mut applied, mut refusal) = (Applied::Failed, None);
         let limit = (pace == Pace::Brief).then_some(SLOW_TURN);
         let has_run = self.turn_within(limit, posts, |turn| {
+            turn.is_logged = pace == Pace::Brief;
             applied = turn.apply_committed(entries, done, pace);
             let is_other =
                 |error: &&StoreError| !matches!(error, StoreError::Closed | StoreError::Io(_));
@@ -183,6 +192,23 @@ impl Turn<'_> {
             }
         }
         self.open_batch().map_or(Applied::All, |open| Applied::UpTo(open.since - 1))
+    }
+
+    /// Whether the turn's changes stay in the store's buffer for now; see [`FLUSH_PERIOD`].
+    pub(super) fn defers_flush(&mut self) -> bool {
+        let Some(pipeline) = self.ingest.pipeline.as_mut().filter(|_| self.is_logged) else {
+            return false;
+        };
+        let (since, count) = &mut pipeline.flushes;
+        if self.began.since(*since) >= FLUSH_PERIOD {
+            (*since, *count) = (self.began, 0);
+        }
+        *count = count.saturating_add(1);
+        if *count <= FLUSHES_PER_PERIOD || !self.store.defer_flush(FLUSH_BYTES) {
+            return false;
+        }
+        self.plan(Task::Flush, self.now_ns.saturating_add(FLUSH_PERIOD.as_nanos() as i64));
+        true
     }
 
     /// Ends the turn after the first `done` of the entries.

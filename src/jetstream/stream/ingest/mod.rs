@@ -170,6 +170,8 @@ struct Turn<'a> {
     refuses_subjects: bool,
     /// The turn has changed the store.
     is_changed: bool,
+    /// The Raft log has all its changes, and repeats them after a crash.
+    is_logged: bool,
     wants_sync: bool,
     failed: Option<StoreError>,
     /// When the turn began, and whether slow messages have used up its time.
@@ -387,6 +389,7 @@ impl Stream {
                 proposed_by_others,
                 refuses_subjects,
                 is_changed: false,
+                is_logged: false,
                 wants_sync: false,
                 failed: None,
                 began: now,
@@ -718,6 +721,7 @@ impl Turn<'_> {
             return self.wants_sync;
         }
         if self.failed.is_none()
+            && !self.defers_flush()
             && let Err(e) = self.store.flush()
         {
             self.store_failed(e);

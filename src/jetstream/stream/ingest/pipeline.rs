@@ -61,6 +61,8 @@ pub struct Pipeline {
     pub open: Option<OpenBatch>,
     /// A commit that takes several turns: its first index, and how many entries are applied.
     pub partial: Option<(u64, usize)>,
+    /// When the current period of flushes began, and its number of commits.
+    pub flushes: (Mono, u32),
     /// The progress of open fast batches.
     pub fast: super::fast::Committed,
     /// Messages of an interest stream on which no leader has decided.

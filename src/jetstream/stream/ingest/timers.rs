@@ -22,6 +22,8 @@ pub enum Task {
     Ids,
     /// Abandon idle batches.
     Batches,
+    /// Write the committed messages that are only in the log and in the store's buffer.
+    Flush,
     /// Sync the store.
     Sync,
     /// Sync the folders of new consumers.
@@ -34,7 +36,7 @@ pub enum Task {
     Waiting,
 }
 
-const TASKS: usize = 9;
+const TASKS: usize = 10;
 
 /// The least time between two runs of the timer, which takes the lock from publishers.
 const PAUSE_NS: i64 = 50_000_000;
@@ -170,6 +172,7 @@ impl Turn<'_> {
         let (batches, sync) = (due(Task::Batches), due(Task::Sync));
         let reclaim = due(Task::Reclaim).then_some(Task::Reclaim);
         let upkeep = due(Task::Upkeep).then_some(Task::Upkeep).or(reclaim);
+        self.is_changed |= due(Task::Flush);
         if due(Task::Waiting) {
             self.take_waiting();
         }

@@ -222,6 +222,7 @@ impl FileStore {
         if let Some(block) = self.blocks.back_mut() {
             block.flush(&mut self.disk)?;
         }
+        self.is_flush_deferred = false;
         Ok(())
     }
 

@@ -178,3 +178,16 @@ fn erasing_a_message_reads_its_block_once() {
     assert!(read <= BLOCK_LEN + 2 * PAGE, "{read}");
     [8, 10, 98, 100].into_iter().for_each(|key| bucket.get(key));
 }
+
+#[test]
+fn a_list_of_matches_ends_with_a_truncation() {
+    let mut bucket = Bucket::plain();
+    let filter = Filter::Pattern(b"*.7.v");
+    [7, 8, 9].into_iter().for_each(|key| bucket.put(key));
+    let list = bucket.store.list_matches(filter, 1).unwrap();
+    let next = |bucket: &Bucket, seq| list.next(seq, bucket.store.epoch());
+    assert_eq!([1, KEYS + 2].map(|seq| next(&bucket, seq)), [Some(KEYS + 1), Some(KEYS + 4)]);
+    bucket.store.truncate(KEYS + 1, 1).unwrap();
+    bucket.put(7);
+    assert_eq!(next(&bucket, KEYS + 2), None);
+}

@@ -116,6 +116,23 @@ impl FileStore {
         self.search(filter, Way::Prev, prev)
     }
 
+    /// All matches from `start` on, unless a subject's state leaves one open.
+    pub(super) fn known_matches(&self, filter: Filter<'_>, start: u64) -> Option<Vec<u64>> {
+        let mut seqs = Vec::new();
+        let flow = self.subjects.try_for_each(filter, |_, _, state| {
+            match (state.messages, known(state.first_seq), known(state.last_seq)) {
+                (_, _, Some(last)) if last < start => {}
+                (1, _, Some(last)) => seqs.push(last),
+                (2, Some(first), Some(last)) => {
+                    seqs.extend([first, last].iter().filter(|it| **it >= start))
+                }
+                _ => return ControlFlow::Break(()),
+            }
+            ControlFlow::Continue(())
+        });
+        flow.is_continue().then_some(seqs)
+    }
+
     /// The nearest match from message `next` on.
     fn search(
         &mut self,
@@ -123,8 +140,11 @@ impl FileStore {
         way: Way,
         mut next: Option<u64>,
     ) -> Result<Option<u64>, StoreError> {
+        let is_rare =
+            |state: SubjectState| state.messages < self.totals.messages / (NEAR * NEAR) as u64;
         let mut turn = match filter {
             Filter::Set(set) => NEAR.max(set.len() * SEARCH_COST),
+            _ if self.state_of_literal(filter).is_some_and(is_rare) => SEARCH_COST,
             _ => NEAR,
         };
         loop {

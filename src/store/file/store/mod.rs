@@ -27,7 +27,7 @@
 //! **Durability.** A message, removal or purge is durable once a sync that began after it has
 //! ended. A crash before that may lose it, but never what was durable before. When a write fails,
 //! the store drops its buffered messages at once, so that readers do not see messages that a
-//! restart would lose.
+//! restart would lose, unless its owner has deferred their flush.
 //!
 //! These rules ensure it:
 //!
@@ -128,7 +128,7 @@ pub struct FileStore {
     deferred: Option<Vec<Box<[u8]>>>,
     /// Whether the directory may have an index.
     indexed: bool,
-    /// Incremented by every change that invalidates a checkpoint in progress.
+    /// Incremented by every change that invalidates a checkpoint in progress or a list of matches.
     epoch: u64,
     /// See [`FileStore::take_unexplained`].
     unexplained: Vec<RangeInclusive<u64>>,
@@ -139,6 +139,8 @@ pub struct FileStore {
     spent: bool,
     /// Bytes of the records that were removed or skipped since [`FileStore::check_dead_space`].
     removed_bytes: u64,
+    /// See [`crate::store::stream::StreamStore::defer_flush`].
+    is_flush_deferred: bool,
     /// Whether the state differs from the index.
     dirty: bool,
     /// Whether the folder of blocks has entries that are not synced yet.
@@ -191,7 +193,9 @@ impl FileStore {
     pub fn fail(&mut self, error: &io::Error) {
         if self.failed.is_none() {
             self.failed = Some((error.kind(), error.to_string()));
-            self.discard_unwritten();
+            if !self.is_flush_deferred {
+                self.discard_unwritten();
+            }
         }
     }
 

@@ -243,6 +243,7 @@ impl FileStore {
             leaves_spent: false,
             spent: false,
             removed_bytes: 0,
+            is_flush_deferred: false,
             dirty: true,
             dir_unsynced: true,
             syncing: std::sync::Weak::new(),

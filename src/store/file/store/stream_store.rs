@@ -4,6 +4,7 @@ use super::super::record::message_len;
 use super::FileStore;
 use super::remove::RemovalReason;
 use crate::model::{SimpleState, StorageType, StreamConfig, StreamState};
+use crate::store::lookahead::Lookahead;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
 use crate::store::stream::{Effects, Filter, NewMessage, StoreError, StoredMessage, StreamStore};
@@ -131,6 +132,12 @@ impl StreamStore for FileStore {
         self.writing(Self::flush_last)
     }
 
+    fn defer_flush(&mut self, max: u64) -> bool {
+        let is_small = self.blocks.back().is_some_and(|block| (1..max).contains(&block.pending()));
+        self.is_flush_deferred |= is_small;
+        is_small
+    }
+
     fn defer_limits(&mut self) -> bool {
         self.deferred = Some(Vec::new());
         true
@@ -161,6 +168,18 @@ impl StreamStore for FileStore {
         self.check_open()?;
         let found = self.find_next(filter, start)?;
         self.read_found(found, StoreError::Eof, out)
+    }
+
+    fn list_matches(&self, filter: Filter<'_>, start: u64) -> Option<Lookahead> {
+        Some(Lookahead::new(
+            (start, self.totals.last_seq),
+            self.known_matches(filter, start)?,
+            self.epoch,
+        ))
+    }
+
+    fn epoch(&self) -> u64 {
+        self.epoch
     }
 
     fn load_prev(
