@@ -21,7 +21,7 @@ usage: compare [options]             core NATS
   --seconds S        seconds measured per run (3)
   --messages N       messages stored before a restart, on a fifth as many subjects, and five
                      times those stored before a history is read (5000000)
-  --shared-log       our servers get raft_log: shared
+  --log-per-group    our servers get raft_log: per_group
   --replicas N       shapes: 1 for one server, 3 for a cluster (1)
   --scale X          shapes: X times the sizes (1)
   --large            shapes: those with a large size, at that size (--list shows it)
@@ -71,7 +71,7 @@ pub struct Args {
     pub large: bool,
     pub quick: bool,
     pub control: bool,
-    pub shared_log: bool,
+    pub log_per_group: bool,
     pub syscalls: bool,
     pub json: PathBuf,
     pub write: Option<PathBuf>,
@@ -93,7 +93,7 @@ impl Default for Args {
             large: false,
             quick: false,
             control: false,
-            shared_log: false,
+            log_per_group: false,
             syscalls: true,
             json: "target/compare/results.jsonl".into(),
             write: None,
@@ -135,7 +135,7 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
             "--quick" => {
                 (args.quick, rounds, args.seconds, args.messages) = (true, Some(1), 1.0, 500_000);
             }
-            "--shared-log" => args.shared_log = true,
+            "--log-per-group" => args.log_per_group = true,
             "--control" => args.control = true,
             "--no-syscalls" => args.syscalls = false,
             "--json" => args.json = value()?.into(),

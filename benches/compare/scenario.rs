@@ -102,7 +102,7 @@ impl Scenario {
             (Lane::Upstream | Lane::Control, _) => {
                 Server::start(&args.upstream, &args.upstream, settings, false)
             }
-            _ => Server::start(&args.ours, &args.upstream, settings, args.shared_log),
+            _ => Server::start(&args.ours, &args.upstream, settings, args.log_per_group),
         }?;
         self.drive(args, &mut server, lane, load).map_err(|why| format!("{why}\n{}", server.log()))
     }

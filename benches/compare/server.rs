@@ -33,7 +33,7 @@ impl Server {
         binary: &Path,
         upstream: &Path,
         settings: Settings,
-        shared_log: bool,
+        log_per_group: bool,
     ) -> Result<Server> {
         let free = free_addresses(3 * settings.nodes())?;
         let ports: Vec<Ports> = free
@@ -48,9 +48,9 @@ impl Server {
             let mut target = Target::plain(*clients);
             let mut arguments: Vec<OsString> =
                 ["-a", "127.0.0.1", "-p", &clients.port().to_string()].map(OsString::from).into();
-            let shared_log = shared_log && !settings.is_upstream(at);
+            let log_per_group = log_per_group && !settings.is_upstream(at);
             if let Some(file) =
-                settings.write(folder.path(), &ports, at, shared_log, &mut target)?
+                settings.write(folder.path(), &ports, at, log_per_group, &mut target)?
             {
                 arguments.extend(["-c".into(), file.into()]);
             }

@@ -97,7 +97,7 @@ impl Settings {
         folder: &Path,
         ports: &[Ports],
         node: usize,
-        shared_log: bool,
+        log_per_group: bool,
         target: &mut Target,
     ) -> Result<Option<PathBuf>> {
         let other = ports[node].other;
@@ -141,8 +141,8 @@ impl Settings {
             }
             Settings::Shape(setup) => setup.text(folder, ports, node, target)?,
         };
-        let text = if shared_log {
-            text.replace("store_dir:", "raft_log: shared, store_dir:")
+        let text = if log_per_group {
+            text.replace("store_dir:", "raft_log: per_group, store_dir:")
         } else {
             text
         };

@@ -34,9 +34,9 @@ impl fmt::Display for StoreCipher {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RaftLog {
     /// Each in a folder of its own, as upstream's.
-    #[default]
     PerGroup,
     /// All in one write-ahead log.
+    #[default]
     Shared,
 }
 

@@ -85,13 +85,6 @@ fn the_lead_moves_to_the_server_that_all_reach() {
 #[test]
 fn votes_in_the_shared_log_wait_for_a_sync_and_share_it() {
     with_cluster(async |cluster| {
-        for at in 0..3 {
-            let process = cluster.servers[at].0.clone();
-            process.die(Death::Kill);
-            cluster.servers[at] =
-                super::start_syncing(process.host().start(), "raft_log: shared").await;
-        }
-        cluster.world.sleep(SETTLE).await;
         let create = |n| {
             (format!("STREAM.CREATE.S{n}"), json!({"name": format!("S{n}"), "num_replicas": 3}))
         };

@@ -39,9 +39,9 @@ fn await_health(server: &Server, query: &str) {
     });
 }
 
-/// Three servers with five messages in the stream `S`.
+/// Three servers with five messages in the stream `S`, and a folder for each log.
 fn five_messages() -> Vec<Server> {
-    let servers = cluster(3, JETSTREAM);
+    let servers = cluster(3, &JETSTREAM.replace("store_dir", "raft_log: per_group, store_dir"));
     let mut client = servers[0].client("");
     client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3}));
     (0..5).for_each(|_| drop(client.request("S", "", "old")));

@@ -1,4 +1,4 @@
-//! Whole clusters change between upstream's servers and ours with `raft_log: shared`, so that no peer
+//! Whole clusters change between upstream's servers and ours with their shared logs, so that no peer
 //! can make up for a log that was not converted.
 
 use crate::Cx;
@@ -15,12 +15,11 @@ crate::cases! {
 }
 
 async fn start_all(cx: &Cx, target: &Target, ports: [u16; 3]) -> (Vec<Server>, Js) {
-    let log = if target.is_upstream() { "" } else { "raft_log: shared," };
     let (routes, mut servers) = (ports.map(|port| format!("nats://127.0.0.1:{port}")), Vec::new());
     for (at, port) in ports.iter().enumerate() {
         let name = name(at);
         let config = format!(
-            "server_name: {name}\njetstream {{ {log} store_dir: '{{dir}}/{name}', key: k, cipher: aes }}\n\
+            "server_name: {name}\njetstream {{ store_dir: '{{dir}}/{name}', key: k, cipher: aes }}\n\
              cluster {{ name: C, listen: '127.0.0.1:{port}', routes: {routes:?} }}"
         );
         let server = cx.launch().config(&config).start_as(target).await;
@@ -65,6 +64,8 @@ async fn upstream_starts_after_a_stop_or_an_export(cx: Cx) {
     let (upstream, config) = (ours.other_or_skip(), stream("S", 3, json!({})));
     eventually(ELECTION, async || js.poll("STREAM.CREATE.S", config.clone()).await.is_some()).await;
     js.consumer("S", "C", json!({})).await;
+    js.consumer("S", "deleted", json!({})).await;
+    js.ask("CONSUMER.DELETE.S.deleted", serde_json::Value::Null).await;
     goes_on_with(&js, 1).await;
     for (target, seq) in [(&upstream, 2), (ours, 3)] {
         end_all(&mut servers, Signal::INT).await;
@@ -74,8 +75,6 @@ async fn upstream_starts_after_a_stop_or_an_export(cx: Cx) {
     end_all(&mut servers, Signal::KILL).await;
     for (at, server) in servers.iter().enumerate() {
         let (config, store) = (server.config_path(), cx.dir().join(name(at)));
-        let text = std::fs::read_to_string(config).unwrap().replace("raft_log: shared,", "");
-        std::fs::write(config, text).unwrap();
         let refusal = upstream.command().arg("-c").arg(config).output().unwrap();
         assert!(
             String::from_utf8_lossy(&refusal.stderr).contains("not a directory"),

@@ -122,7 +122,11 @@ async fn a_log_that_lost_its_end(cx: Cx) {
     publish_numbers(&js, 11..=20).await;
     cluster.kill(1);
     cluster.kill(0);
-    for dir in [log_dir(&cluster, 1, &group), messages_dir(&cluster, 1, "S")] {
+    let log = match cx.on_upstream() {
+        true => log_dir(&cluster, 1, &group),
+        false => cluster.store(1).join("$SYS/_wal_"),
+    };
+    for dir in [log, messages_dir(&cluster, 1, "S")] {
         change_block(&dir, 11, Vec::truncate);
     }
     start_damaged(&cx, &mut cluster, 1).await;
@@ -131,8 +135,7 @@ async fn a_log_that_lost_its_end(cx: Cx) {
     if cx.on_upstream() {
         return assert!(js.publish_at_last("S", "next").await <= 20);
     }
-    cluster.leader().await;
-    never(Duration::from_secs(10), async || js.client.request("S", "early".into()).await.is_ok())
+    never(Duration::from_secs(15), async || js.client.request("S", "early".into()).await.is_ok())
         .await;
     cluster.start(0).await;
     js.stream_leader("S").await;

@@ -95,8 +95,13 @@ async fn a_deleted_stream_leaves_no_message(cx: Cx) {
     let store = cluster.store(2);
     // The server removes folders meanwhile, so list them only once the stream's is gone.
     eventually(ELECTION, async || {
-        let groups = fs::read_dir(store.join("$SYS/_js_")).unwrap().count();
-        groups == 1 && fs::read_dir(store.join("$G/streams")).into_iter().flatten().count() == 0
+        let has_log = match fs::read_dir(store.join("$SYS/_js_")) {
+            Ok(groups) => groups.count() > 1,
+            Err(_) => files_below(&store.join("$SYS/_wal_"))
+                .iter()
+                .any(|it| fs::read(it).is_ok_and(has_old)),
+        };
+        !has_log && fs::read_dir(store.join("$G/streams")).into_iter().flatten().count() == 0
     })
     .await;
     cluster.stop(2).await;

@@ -18,7 +18,7 @@ keys! {
         /// time between syncs to disk, or `always`; see [durability.md](durability.md)
         SyncInterval("sync_interval", "sync"): Duration, default "a second for messages, otherwise `\"2m\"`", reloads No;
         /// `shared`: [one Raft log](clusters.md#one-log-for-all-groups) for all groups; or `per_group`
-        RaftLog("raft_log"): String, default "`per_group`", reloads No, OnlyHere;
+        RaftLog("raft_log"): String, default "`shared`", reloads No, OnlyHere;
         /// a name that tells this JetStream from others across leaf nodes
         Domain("domain"): String, reloads No;
         /// whether a leaf node joins its hub's JetStream: `will_extend` or `no_extend`

@@ -1,4 +1,4 @@
-//! Runs the log that all groups share (`raft_log: shared`): its start, syncs, upkeep and end.
+//! Runs the log that all groups share: its start, syncs, upkeep and end.
 
 use super::durability::SyncRequest;
 use super::{Group, Node, checked};

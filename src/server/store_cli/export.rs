@@ -4,7 +4,8 @@ use super::{Args, Keys, SOUND, unwritable};
 use crate::base::Env;
 use crate::base::fs::{Fs, Sharing, reason};
 use crate::base::host::boot_id;
-use crate::raft::log::Layout;
+use crate::raft::log::{Layout, LogError};
+use crate::store::file::files::FileError;
 use crate::store::file::layout::{self, GROUPS, SHARED_LOG};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -29,7 +30,7 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
             keys: &|owner| keys.ring(owner).map(Arc::new),
             warn: &|text| env.print_error(&format!("nats-server: {text}\n")),
         };
-        if let Some(groups) = layout.restore_folders().map_err(|e| e.to_string())? {
+        if let Some(groups) = layout.restore_folders().map_err(refusal)? {
             *exported.get_or_insert(0) += groups;
         }
     }
@@ -38,6 +39,15 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
         None => writeln!(out, "Nothing to export: the store has upstream's layout"),
     };
     written.map(|()| SOUND).map_err(|e| unwritable(&e))
+}
+
+fn refusal(error: LogError) -> String {
+    match error {
+        LogError::File(FileError::NoKey(_)) => {
+            format!("{error}; add --config with the server's configuration")
+        }
+        _ => error.to_string(),
+    }
 }
 
 /// The folders at or below `dir` that have Raft logs. An account's name may have slashes.

@@ -46,8 +46,8 @@ load   Makes STREAM_DIR, which must not exist, from such lines on standard input
        Limits of the configuration are not looked at: the server applies them when it starts.
        Exits with 2, and nothing is left, when a line is no message, or when there is none,
        unless --empty says that this is meant.
-export Gives the Raft logs in the store_dir DIR upstream's layout, after a server with
-       raft_log: shared has ended without a clean stop. Run it as that server's user.
+export Gives the Raft logs in the store_dir DIR upstream's layout, after a clustered server
+       has ended without a clean stop. Run it as that server's user.
 
 Encrypted stores: --config FILE reads keys and cipher from the server's configuration; else
 NATS_STORE_KEY, NATS_STORE_OLD_KEY and NATS_STORE_CIPHER (chacha or aes) are used. The account's

@@ -6,6 +6,7 @@ use crate::cases::server::jetstream_cluster::cluster::{
     Cluster, ELECTION, SYS, cluster, cluster_with,
 };
 use crate::cases::server::jetstream_cluster::js::{Js, MS, SECOND, sequences};
+use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::cases::server::jetstream_cluster::replicas::{
     consumer_led_by_first, extent, hand_lead, log_dir, raft_group, read_replica, replicas_hold,
     restart_with_snapshots, stream_led_by_first,
@@ -185,7 +186,7 @@ async fn under_load(cx: Cx) {
 }
 
 async fn with_a_damaged_consumer_log(cx: Cx) {
-    let mut cluster = cluster(&cx, 3).await;
+    let mut cluster = cluster_with_folders(&cx).await;
     let js = cluster.js(1).await;
     js.stream("S", 3, json!({})).await;
     let group =

@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, ELECTION, cluster, cluster_with, number};
 use super::js::{Js, followers_of, is_current, leader_of, stream};
+use super::log_folders::{cluster_with_folders, with_folders};
 use super::meddling::{consumer_copy, copy_folder, position};
 use super::replicas::{
     hand_lead, log_dir, messages_dir, raft_group, read_replica, replicas_hold, stream_led_by_first,
@@ -220,7 +221,7 @@ fn is_written(folder: &Path, text: &str) -> bool {
 
 /// A single replica has written a message when it acknowledges it. Of three, the logs have, and the stores follow.
 async fn writes(cx: &Cx, options: &str) {
-    let mut cluster = cluster_with(cx, 3, options, "").await;
+    let mut cluster = cluster_with(cx, 3, &with_folders(cx, options), "").await;
     let js = cluster.js(0).await;
     let mut count = 0;
     for (verb, size) in
@@ -274,7 +275,7 @@ fn messages_in_snapshot(log: &Path) -> u64 {
 }
 
 async fn messages_are_written_before_their_snapshot(cx: Cx) {
-    let cluster = cluster(&cx, 3).await;
+    let cluster = cluster_with_folders(&cx).await;
     let js = cluster.js(0).await;
     let group = raft_group(&stream_led_by_first(&js, "S", json!({})).await);
     // Too small to be compressed. Megabytes of them make the servers compact their logs.

@@ -20,6 +20,7 @@ pub(crate) mod js;
 mod kinds;
 mod lagging_replicas;
 mod leaders;
+pub(crate) mod log_folders;
 mod long_runs;
 mod lost_files;
 pub(crate) mod meddling;

@@ -2,6 +2,7 @@
 
 use super::cluster::{ELECTION, SYS, cluster};
 use super::js::{followers_of, named, sequences};
+use super::log_folders::cluster_with_folders;
 use crate::Cx;
 use crate::kit::{eventually, free_port};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ crate::cases! {
 
 async fn leaders_and_groups(cx: Cx) {
     crate::exercises!("http_endpoints", "/raftz|acc");
-    let cluster = cluster(&cx, 3).await;
+    let cluster = cluster_with_folders(&cx).await;
     let js = cluster.js(0).await;
     js.stream("TEST", 3, json!({})).await;
     js.consumer("TEST", "d", json!({})).await;

@@ -2,6 +2,7 @@
 
 use super::cluster::{ELECTION, cluster};
 use super::js::{next, stream};
+use super::log_folders::cluster_with_folders;
 use super::raft_traffic::{
     LogTap, META, consumer_copy, floors_reach, forward, freeze, last_index, member, message_entry,
     newest_snapshot, noise, thaw,
@@ -251,7 +252,7 @@ async fn removals_during_a_backup(cx: Cx) {
 async fn sizes_of_blocks(cx: Cx) {
     const MIB: u64 = 1 << 20;
     const PIECE: usize = 100_000;
-    let cluster = cluster(&cx, 3).await;
+    let cluster = cluster_with_folders(&cx).await;
     let js = cluster.js(0).await;
     let payload = noise(PIECE);
     let pieces = |size: u64| size / PIECE as u64 + 3;

@@ -176,12 +176,16 @@ fn a_denied_write_keeps_the_meta_log() {
         assert_eq!(scene.request("app", "S", &json!(1)).await["seq"], 1);
         let jsz = async || scene.monitor(&servers[1].1, "JSZ").await["data"].take();
         scene.within(10, async || jsz().await["messages"] == 1).await;
-        assert!(disk.metadata(vote).is_ok());
         // Only one operation fails, so the server could delete its files.
         disk.fail_at(1, Fault::Denied);
         scene.request("app", "S", &json!(2)).await;
         scene.within(10, async || jsz().await["disabled"] == true).await;
         scene.world.sleep(10 * SECOND).await;
-        assert!(disk.metadata(vote).is_ok());
+        let segments = disk.read_dir(Path::new("/data/jetstream/$SYS/_wal_")).unwrap_or_default();
+        let has_meta_log = |bytes: Vec<u8>| bytes.windows(6).any(|name| name == b"_meta_");
+        assert!(
+            disk.metadata(vote).is_ok()
+                || segments.iter().any(|it| disk.read(it).is_ok_and(has_meta_log))
+        );
     });
 }

@@ -7,6 +7,7 @@ use crate::cases::server::jetstream_cluster::cluster::{
     Cluster, ELECTION, SYS, cluster, cluster_with,
 };
 use crate::cases::server::jetstream_cluster::js::{consumer, sequences, stream};
+use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::cases::server::jetstream_cluster::replicas::{
     consumer_led_by_first, hand_lead, replicas_hold, restart_with_snapshots,
 };
@@ -120,7 +121,7 @@ async fn checks_spare_new_groups(cx: Cx) {
 }
 
 async fn checks_revive_nothing(cx: Cx) {
-    let servers = cluster(&cx, 3).await;
+    let servers = cluster_with_folders(&cx).await;
     let js = servers.js(0).await;
     let names = ["A", "B", "C", "D", "E"];
     for name in names {

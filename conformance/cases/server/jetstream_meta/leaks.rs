@@ -5,6 +5,7 @@ use super::sites::{ACCOUNTS, Sites, formed, login};
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
 use crate::cases::server::jetstream_cluster::js::{SECOND, next_json, take};
+use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::kit::{eventually, patience};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
@@ -102,7 +103,7 @@ async fn mirrors_and_sources(cx: Cx) {
 }
 
 async fn short_lived_consumers(cx: Cx) {
-    let servers = cluster(&cx, 3).await;
+    let servers = cluster_with_folders(&cx).await;
     let js = servers.js(servers.follower().await).await;
     placed(&js, "S", 3, json!({"subjects": ["s.>"], "retention": "interest"})).await;
     let come_and_go = async |numbers: std::ops::Range<usize>| {

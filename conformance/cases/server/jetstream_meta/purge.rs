@@ -1,12 +1,13 @@
 //! Purging an account's streams from all servers.
 
 use super::assets::{insist, placed, settled};
-use super::claims::{limits, operated, trusting};
-use super::sites::login_with;
+use super::claims::{limits, trusting};
+use super::sites::{Sites, login_with};
 use crate::Cx;
 use crate::cases::jwt::{Account, Operator};
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
 use crate::cases::server::jetstream_cluster::js::Js;
+use crate::cases::server::jetstream_cluster::log_folders::with_folders;
 use crate::kit::eventually;
 use serde_json::{Value, json};
 
@@ -47,7 +48,11 @@ async fn with_account(cx: &Cx) -> (Cluster, Account, Account) {
     let system = operator.account(json!({}));
     let account =
         operator.account(limits(json!({"disk_storage": -1, "streams": -1, "consumer": -1})));
-    (operated(cx, &trusting(&operator, &[&system, &account])).await, system, account)
+    let mut sites = Sites::default();
+    sites.site("C", 3, &with_folders(cx, ""), "", &trusting(&operator, &[&system, &account]));
+    let servers = sites.launched(cx).await;
+    servers.ready().await;
+    (servers, system, account)
 }
 
 /// Makes four replicas of streams, and two groups of three members.

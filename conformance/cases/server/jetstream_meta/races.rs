@@ -5,6 +5,7 @@ use super::sites::lead_meta;
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{ELECTION, cluster, cluster_with, number};
 use crate::cases::server::jetstream_cluster::js::{Js, consumer, next_json, sequences, stream};
+use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     META, consumer_copy, freeze, last_index, thaw,
 };
@@ -91,7 +92,7 @@ async fn creations_that_differ(cx: Cx) {
 }
 
 async fn creations_that_agree(cx: Cx) {
-    let servers = cluster(&cx, 3).await;
+    let servers = cluster_with_folders(&cx).await;
     let js = servers.js(0).await;
     placed(&js, "S", 3, json!({})).await;
     for _ in 0..3 {

@@ -10,6 +10,7 @@ use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluste
 use crate::cases::server::jetstream_cluster::js::{
     Js, followers_of, leader_of, named, sequences, with,
 };
+use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
@@ -36,7 +37,7 @@ async fn scale(js: &Js, asset: &str, replicas: u8) -> Value {
 
 async fn names_of_groups(cx: Cx) {
     crate::exercises!("gap_areas", "2.9");
-    let servers = cluster(&cx, 3).await;
+    let servers = cluster_with_folders(&cx).await;
     let js = servers.js(0).await;
     js.stream("S", 1, json!({})).await;
     for (asset, kind) in [("S", 'S'), ("S.c", 'C')] {

@@ -7,6 +7,7 @@ use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluste
 use crate::cases::server::jetstream_cluster::js::{
     Js, SECOND, followers_of, leader_of, sequences, stream, with,
 };
+use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     ASSIGN_CONSUMER, LogTap, META, assign, consumer_copy, floors_reach, freeze, member,
     newest_snapshot, thaw,
@@ -211,7 +212,7 @@ async fn down_and_up_while_away(cx: &Cx, with_snapshots: bool) {
 
 /// A replica that is deleted while it still applies entries would write its files again.
 async fn under_load(cx: Cx) {
-    let servers = cluster(&cx, 3).await;
+    let servers = cluster_with_folders(&cx).await;
     let js = servers.js(0).await;
     placed(&js, "S", 3, json!({})).await;
     js.consumer("S", "C", json!({"num_replicas": 3})).await;
