@@ -142,3 +142,17 @@ fn a_damaged_term_does_not_end_the_elections_of_a_group() {
     client.move_leader("STREAM", "S", "n1");
     assert_eq!(servers[0].client("").request("S", "", "new").json()["seq"], 6);
 }
+
+#[test]
+fn the_dump_of_a_killed_replica_says_that_it_may_lack_messages() {
+    let mut servers = five_messages();
+    kill(&mut servers[0]);
+    servers[1].stop();
+    for (server, warns) in servers.iter().zip([true, false]) {
+        let mut dump = std::process::Command::new(Server::binary());
+        dump.args(["store", "dump"]).arg(server.store().join("jetstream/$G/streams/S"));
+        let dump = dump.output().unwrap();
+        assert!(dump.status.success());
+        assert_eq!(String::from_utf8_lossy(&dump.stderr).contains("only in the Raft log"), warns);
+    }
+}

@@ -73,6 +73,8 @@ mod shared_routes;
 
 mod slow_commits;
 
+mod sparse_consumers;
+
 mod stores;
 
 mod system_answers;
