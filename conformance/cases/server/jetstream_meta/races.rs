@@ -211,7 +211,9 @@ async fn consumers_of_streams_in_flight(cx: Cx) {
     assert_eq!(consumer_request(&js, "NEW.second", json!({})).await, 10026);
     assert_eq!(consumer_request(&js, "DELETED.first", json!({})).await, 10059);
     // The leader has the longest log, and this server cannot win without it.
-    servers.start((leader + 1) % 3).await;
+    let (proposed, follower) = (last_index(&servers, leader, META).await, (leader + 1) % 3);
+    servers.start(follower).await;
+    eventually(ELECTION, async || last_index(&servers, follower, META).await >= proposed).await;
     js.await_answer("STREAM.NAMES", |names| names["streams"] == json!(["NEW", "UPDATED"])).await;
     servers.start_all().await;
     for asset in ["NEW.first", "UPDATED.first"] {

@@ -65,6 +65,14 @@ async fn proposals_in_flight(cx: Cx) {
         refusal(&js, "UPDATE", "T", 3, json!({})).await,
         "stream configuration update can not unseal a sealed stream"
     );
+    // Both followers together could elect a leader that lacks the proposals.
+    let (proposed, follower) = (logged().await.as_u64(), (leader + 1) % 3);
+    servers.start(follower).await;
+    eventually(ELECTION, async || {
+        servers.server(follower).json("/raftz").await["$SYS"]["_meta_"]["pindex"].as_u64()
+            >= proposed
+    })
+    .await;
     servers.start_all().await;
     js.await_answer("STREAM.INFO.T", |info| info["config"]["sealed"] == true).await;
     js.consumer_leader("S", "first").await;
