@@ -38,10 +38,17 @@ pub struct Lag {
     /// Matching this many messages costs as much as asking the store's index.
     break_even: u64,
     /// The units of work of the last recount.
-    recount: u64,
-    lookahead: Option<Box<Lookahead>>,
-    /// The store is not asked for another one before this sequence.
-    listed_until: u64,
+    recount: u32,
+    /// The box keeps other consumers in a smaller size class.
+    listed: Option<Box<Listed>>,
+}
+
+/// The last attempt to list the matches.
+#[derive(Debug)]
+struct Listed {
+    list: Option<Lookahead>,
+    /// The store is not asked again before this sequence.
+    until: u64,
 }
 
 impl Lag {
@@ -104,11 +111,12 @@ impl Core {
         }
         if gone != self.lag.gone {
             let (mut forget_removed, mut firsts) = (Vec::new(), Vec::new());
-            let oldest = source.removals.end().saturating_sub(REMEMBERED + self.lag.recount);
+            let oldest =
+                source.removals.end().saturating_sub(REMEMBERED + u64::from(self.lag.recount));
             let read = self.lag.read.filter(|read| *read >= oldest);
             let Some(removals) = read.and_then(|read| source.removals.since(read, gone)) else {
                 self.recount(source, gone)?;
-                source.removals.caused_recount(self.lag.recount);
+                source.removals.caused_recount(self.lag.recount.into());
                 return Ok(());
             };
             let filter = self.filters.get(&self.config);
@@ -189,17 +197,17 @@ impl Core {
         let lag = Some(&mut self.lag).filter(|lag| lag.known)?;
         let span = lag.counted.saturating_sub(self.next);
         let pays = (FEW..span).contains(&lag.break_even) && (2..span / SPARSE).contains(&lag.left);
-        if pays && self.next >= lag.listed_until {
+        if pays && lag.listed.as_ref().is_none_or(|listed| self.next >= listed.until) {
             let filter = self.filters.get(&self.config);
             let (list, units) = long_step::measure(|| source.store.list_matches(filter, self.next));
             // A further list is worth its walk only if this one was.
             let has_paid = |end: &u64| end.saturating_sub(self.next) > units / SUBJECTS_PER_MESSAGE;
-            lag.listed_until =
-                list.as_ref().map(Lookahead::end).filter(has_paid).unwrap_or(lag.counted);
-            lag.lookahead = list.map(Box::new);
+            let until = list.as_ref().map(Lookahead::end).filter(has_paid).unwrap_or(lag.counted);
+            lag.listed = Some(Box::new(Listed { list, until }));
         }
-        let next = lag.lookahead.as_ref()?.next(self.next, source.store.epoch());
-        lag.lookahead.take_if(|list| next.is_none_or(|next| next == list.end()));
+        let list = &mut lag.listed.as_mut()?.list;
+        let next = list.as_ref()?.next(self.next, source.store.epoch());
+        list.take_if(|list| next.is_none_or(|next| next == list.end()));
         next
     }
 
@@ -259,16 +267,16 @@ impl Core {
             self.floor = self.delivered;
         }
         let settled = source.removals.since(source.removals.end(), gone).is_some();
+        let units = units + (self.first.len() + self.pending.len() + again) as u64;
         self.lag = Lag {
             left,
             counted: state.last_seq,
             gone,
             read: settled.then(|| source.removals.end()),
             known: true,
-            lookahead: None,
-            listed_until: 0,
+            listed: None,
             break_even: self.lag.break_even,
-            recount: units + (self.first.len() + self.pending.len() + again) as u64,
+            recount: u32::try_from(units).unwrap_or(u32::MAX),
         };
         Ok(())
     }
