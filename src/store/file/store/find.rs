@@ -140,11 +140,8 @@ impl FileStore {
         way: Way,
         mut next: Option<u64>,
     ) -> Result<Option<u64>, StoreError> {
-        let is_rare =
-            |state: SubjectState| state.messages < self.totals.messages / (NEAR * NEAR) as u64;
         let mut turn = match filter {
             Filter::Set(set) => NEAR.max(set.len() * SEARCH_COST),
-            _ if self.state_of_literal(filter).is_some_and(is_rare) => SEARCH_COST,
             _ => NEAR,
         };
         loop {
