@@ -10,6 +10,13 @@ impl Cluster {
         [0, 1, 2].map(|at| self.stream(at).replica().unwrap().group().unwrap().term())
     }
 
+    async fn create_many(&self, count: usize) {
+        let create = |n| {
+            (format!("STREAM.CREATE.S{n}"), json!({"name": format!("S{n}"), "num_replicas": 3}))
+        };
+        self.burst(0, &(0..count).map(create).collect::<Vec<_>>()).await;
+    }
+
     fn cut(&self, one: usize, other: usize) {
         let (one, other) = (self.servers[one].0.host(), self.servers[other].0.host());
         self.world.cut(one, other);
@@ -85,10 +92,7 @@ fn the_lead_moves_to_the_server_that_all_reach() {
 #[test]
 fn votes_in_the_shared_log_wait_for_a_sync_and_share_it() {
     with_cluster(async |cluster| {
-        let create = |n| {
-            (format!("STREAM.CREATE.S{n}"), json!({"name": format!("S{n}"), "num_replicas": 3}))
-        };
-        cluster.burst(0, &(0..60).map(create).collect::<Vec<_>>()).await;
+        cluster.create_many(60).await;
         let at = leader(&cluster.create(3).await);
         let others =
             [1, 2].map(|step| cluster.stream((at + step) % 3).replica().unwrap().node().unwrap());
@@ -116,5 +120,32 @@ fn servers_that_all_restart_elect_their_leaders_without_a_timeout() {
         cluster.world.sleep(2000 * MILLI).await;
         let groups = cluster.stream(0).replica().unwrap().node().unwrap().groups.all();
         assert_eq!(groups.iter().filter_map(|group| group.leader()).count(), 2);
+    });
+}
+
+#[test]
+fn no_group_waits_for_a_timeout_when_a_bare_majority_returns() {
+    with_uneven_cluster(async |cluster| {
+        cluster.create_many(30).await;
+        cluster.create(3).await;
+        for gap in [0, 300, 3000] {
+            // The stops overlap, so they leave hand-overs and elections unfinished.
+            for (process, server) in cluster.servers.clone() {
+                process.host().set_sync_time(25 * MILLI);
+                process.spawn(async move { server.shutdown().await });
+                cluster.world.sleep(gap * MILLI / 30).await;
+            }
+            cluster.world.sleep(SETTLE).await;
+            cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+            // Two servers can split their votes, and the first may have asked in vain for long.
+            for at in 0..2 {
+                cluster.world.sleep(gap * MILLI).await;
+                cluster.servers[at] = super::start(cluster.servers[at].0.host().start()).await;
+            }
+            cluster.world.sleep(3000 * MILLI).await;
+            let groups = cluster.stream(0).replica().unwrap().node().unwrap().groups.all();
+            assert_eq!(groups.iter().filter_map(|group| group.leader()).count(), 32, "{gap}");
+            cluster.restart(2).await;
+        }
     });
 }

@@ -113,7 +113,9 @@ impl Core {
 
     /// Asks for votes in a new term.
     pub(super) fn become_candidate(&mut self, now: Mono) {
+        let pre_vote = self.pre_vote.take();
         self.enter_term(self.term + 1);
+        self.plan_retry(now, pre_vote);
         (self.vote, self.is_vote_cast) = (Some(self.id), true);
         (self.overrun, self.ahead) = (false, false);
         self.set_leader(None);
@@ -198,14 +200,17 @@ impl Core {
             return;
         }
         if response.term > self.term {
-            // A restarted leader plans an early campaign, which in this term would depose its successor.
-            if self.is_pre_voting() && !self.had_leader {
-                self.reset_election(now, ELECTION_TIMEOUT);
-            }
+            let is_starting = self.is_pre_voting() && !self.had_leader;
             self.follow(now, None);
             self.end_catch_up();
             self.enter_term(response.term);
             self.save_vote();
+            if is_starting {
+                // A restarted leader plans an early campaign, which in this term would depose its
+                // successor. But the term may have no leader, so it goes on asking.
+                self.reset_election(now, ELECTION_TIMEOUT);
+                self.restarted(now);
+            }
         } else if response.granted && response.term == self.term {
             self.record_contact(now, response.peer);
             self.count_vote(now, response.peer, response.empty);

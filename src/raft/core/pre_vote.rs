@@ -20,6 +20,10 @@ const LEADER_HEARD: Duration = HEARTBEAT.saturating_mul(3);
 const FIRST_PAUSE: Duration = Duration::from_millis(30);
 /// The same after a start, in which the routes come up.
 const START_PAUSE: Duration = Duration::from_millis(100);
+/// The same for a candidate, whose votes may be split.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// After so many quick retries, a candidate leaves the others' timeouts their turn.
+const RETRIES_MAX: u8 = 3;
 
 /// Why a member wants to campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub struct PreVote {
     pause: Duration,
     /// When a member first said that it hears a leader.
     refused_since: Option<Mono>,
+    /// How many campaigns have led to these requests.
+    campaigns: u8,
 }
 
 impl Core {
@@ -102,7 +108,17 @@ impl Core {
 
     fn begin_pre_vote(&mut self, now: Mono, cause: Cause, pause: Duration) {
         let next = self.random_time(now, (pause, 3 * pause));
-        self.pre_vote = Some(PreVote { cause, agreed: None, next, pause, refused_since: None });
+        self.pre_vote =
+            Some(PreVote { cause, agreed: None, next, pause, refused_since: None, campaigns: 0 });
+    }
+
+    /// Has a new candidate go on asking, so that a split vote needs no timeout. A slow voter causes no
+    /// second campaign: it answers in order, so its vote arrives first.
+    pub(super) fn plan_retry(&mut self, now: Mono, before: Option<PreVote>) {
+        let may_retry = |it: &PreVote| it.cause == Cause::Disconnect && it.campaigns < RETRIES_MAX;
+        let Some(before) = before.filter(may_retry) else { return };
+        self.begin_pre_vote(now, Cause::Disconnect, RETRY_PAUSE);
+        self.pre_vote.iter_mut().for_each(|it| it.campaigns = before.campaigns + 1);
     }
 
     /// Sends a request if this member could lead now, and plans the next one.
@@ -132,9 +148,19 @@ impl Core {
             && self.pre_vote.is_none();
         let asks = self.pre_vote.as_ref().is_some_and(|it| it.agreed.is_some());
         let goes_first = asks && theirs == self.last() && self.id < request.candidate;
+        let awaits_winner = self.is_vote_cast
+            && self.leader_at.is_none()
+            && self.pre_vote.is_none()
+            && self.vote.is_some_and(|vote| vote != request.candidate && vote != self.id);
         let verdict = if self.is_leader() || hears_leader {
             Verdict::HasLeader
-        } else if goes_first || theirs < self.last() || self.is_silent(now) {
+        } else if goes_first || theirs < self.last() {
+            // This member's own requests may have become rare while nobody was up to answer them.
+            self.pre_vote
+                .iter_mut()
+                .for_each(|own| own.next = own.next.min(now.after(START_PAUSE)));
+            Verdict::Declines
+        } else if awaits_winner || self.is_silent(now) {
             Verdict::Declines
         } else {
             self.pre_vote.iter_mut().for_each(|own| own.agreed = None);
