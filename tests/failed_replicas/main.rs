@@ -727,6 +727,31 @@ fn the_table_replaces_the_damaged_configuration_of_an_only_copy() {
 }
 
 #[test]
+fn the_table_replaces_damaged_times_of_creation() {
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        cluster.publish().await;
+        let consumer = json!({"stream_name": "S", "config": {"durable_name": "C"}});
+        cluster.ask("$JS.API.CONSUMER.CREATE.S.C", consumer).await;
+        for file in ["meta.inf", "obs/C/meta.inf"] {
+            let path = Path::new("/data/jetstream/$G/streams/S").join(file);
+            // The field's name changes, and the file remains valid JSON.
+            cluster.servers[1].0.host().disk().flip_bit(&path, 4 * 8).unwrap();
+        }
+        for death in [Death::Kill, Death::PowerCut] {
+            cluster.servers[1].0.die(death);
+            cluster.restart(1).await;
+            let [sound, damaged] = [0, 1].map(|at| cluster.stream(at));
+            assert_eq!((damaged.created, damaged.state().messages), (sound.created, 1));
+            assert_eq!(
+                damaged.consumer("C").unwrap().created,
+                sound.consumer("C").unwrap().created
+            );
+        }
+    });
+}
+
+#[test]
 fn blocks_that_upstream_has_compacted_are_no_damage() {
     let dir = Path::new("/data/jetstream/$G/streams/S/msgs");
     with_cluster(async move |cluster| {

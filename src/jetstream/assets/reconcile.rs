@@ -407,9 +407,24 @@ impl Assets {
     ) -> Result<Arc<Stream>, ApiError> {
         let StreamAssignment { config, created, group, .. } = assignment;
         let (account_name, dir) = (&account.account.name, account.dir().join(&config.name));
+        let replace_config = |problem: &str| {
+            let log = &self.ctx.hub.log;
+            log.warn(format_args!("{problem}; the cluster's configuration replaces it"));
+            open::create(account, assignment.running_config(), *created)
+        };
         if self.ctx.hub.env.fs().metadata(&dir).is_ok() {
             if account.uses_folder(&config.name) {
                 return Err(errors::stream_create("a restore of this name is ending, try again"));
+            }
+            // Applying the assignment mends all of a damaged configuration but this time.
+            if stored_creation(account, &config.name).is_some_and(|it| it != created.unix_ns())
+                && self.saved_identity(&dir).is_some()
+                && open::clear_damaged_config(account, &config.name)
+            {
+                return replace_config(&format!(
+                    "{}: does not match its checksum",
+                    dir.join(layout::META).display()
+                ));
             }
             // A folder without an identity has only its creation time. That alone is not enough: in
             // upstream's files it may differ from the assignment's.
@@ -436,11 +451,7 @@ impl Assets {
                     if self.saved_identity(&dir).is_some()
                         && open::clear_damaged_config(account, &config.name) =>
                 {
-                    self.ctx
-                        .hub
-                        .log
-                        .warn(format_args!("{e}; the cluster's configuration replaces it"));
-                    return open::create(account, assignment.running_config(), *created);
+                    return replace_config(&e);
                 }
                 Err(e) => return Err(errors::stream_create(e)),
             }

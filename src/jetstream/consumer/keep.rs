@@ -100,21 +100,27 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
     // state.
     let set_aside = |path: &Path, problem: &dyn Display| {
         log.warn(format_args!("{}: {problem}", path.display()));
-        fs.rename(path, &path.with_file_name(layout::DAMAGED_META)).is_ok()
+        let is_aside = fs.rename(path, &path.with_file_name(layout::DAMAGED_META)).is_ok();
+        // A power cut could bring the file back without the checksum that exposes it.
+        if let Some(Err(e)) = path.parent().map(|folder| fs.sync_dir(folder)) {
+            log.warn(format_args!("{}: {e}", path.display()));
+        }
+        is_aside
     };
-    let is_assigned = |name: &str| {
-        account
-            .node()
-            .and_then(|it| it.consumer(&account.account.name, &stream.name, name))
-            .is_some()
-    };
+    let assigned = |name: &str| account.node()?.consumer(&account.account.name, &stream.name, name);
     let is_replaced = |found: &consumers::Consumer| match &found.info {
         _ if !stream.ctx.is_clustered() => false,
         Err(ConsumerError::Meta { path, source }) => set_aside(path, source),
-        // Decryption has checked an encrypted file, and an empty checksum only shows a power loss.
-        Ok(_) if !found.sum_matches && keys.is_none() && is_assigned(&found.name) => {
+        // Decryption has checked an encrypted file.
+        Ok(info) if !found.sum_matches && keys.is_none() => {
+            let Some(assigned) = assigned(&found.name) else { return false };
             let folder = layout::consumer(&dir, &found.name);
-            fs.metadata(&folder.join(layout::META_SUM)).is_ok_and(|sum| sum.len > 0)
+            // An empty checksum only shows a power loss, so the assignment has to judge. Another time
+            // may be a predecessor's, and is needed to tell the two apart.
+            let has_sum = fs.metadata(&folder.join(layout::META_SUM)).is_ok_and(|sum| sum.len > 0);
+            let is_wrong = info.created.is_zero()
+                || info.created == assigned.created && info.config != assigned.named_config();
+            (has_sum || is_wrong)
                 && set_aside(&folder.join(layout::META), &"does not match its checksum")
         }
         other => matches!(other, Err(ConsumerError::File(e)) if e.is_not_found()),
