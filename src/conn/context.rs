@@ -199,8 +199,7 @@ impl Context {
     pub fn close_surplus(&self, account: &Arc<Account>) {
         let clients = account.surplus_clients() as usize;
         if clients > 0 {
-            let all = self.registry.all();
-            let own = all.iter().rev().filter(|client| client.account().id == account.id);
+            let own = self.registry.of_account(account.id).into_iter().rev();
             own.take(clients).for_each(|client| client.exceeds_account_connections());
         }
         let leafs = account.surplus_leafs() as usize;

@@ -5,7 +5,7 @@ use crate::auth::users::ConnectionType;
 use crate::base::limits::CLOSED_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::ds::ring::Ring;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -29,6 +29,8 @@ pub struct Registry {
     next_cid: AtomicU64,
     total: AtomicU64,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
+    /// The ids of account and connection, for each client that an account counts.
+    by_account: Mutex<BTreeSet<(u32, u64)>>,
     closed: Mutex<Closed>,
     /// The totals of closed MQTT connections. It changes under the lock of `clients`, so that each
     /// connection counts once.
@@ -97,6 +99,7 @@ impl Registry {
             total: AtomicU64::new(0),
             closed_mqtt: Mutex::new(Rank::Leaf, MqttTotals::default()),
             clients: Mutex::new(Rank::ServerRegistry, BTreeMap::new()),
+            by_account: Mutex::new(Rank::Leaf, BTreeSet::new()),
             closed: Mutex::new(
                 Rank::ServerRegistry,
                 Closed { ring: Ring::new(closed_max), subs: 0 },
@@ -152,6 +155,22 @@ impl Registry {
     /// Open connections, oldest first.
     pub fn all(&self) -> Vec<Arc<Client>> {
         self.clients.lock().values().cloned().collect()
+    }
+
+    /// Notes that a connection has left one account, or joined one, or both.
+    pub(super) fn change_account(&self, cid: u64, from: Option<u32>, to: Option<u32>) {
+        let mut by_account = self.by_account.lock();
+        if let Some(from) = from {
+            by_account.remove(&(from, cid));
+        }
+        by_account.extend(to.map(|to| (to, cid)));
+    }
+
+    /// The open connections of the account with this id, oldest first.
+    pub fn of_account(&self, id: u32) -> Vec<Arc<Client>> {
+        let own: Vec<_> = self.by_account.lock().range((id, 0)..=(id, u64::MAX)).copied().collect();
+        let clients = self.clients.lock();
+        own.iter().filter_map(|(_, cid)| clients.get(cid).cloned()).collect()
     }
 
     /// Number of open connections.

@@ -84,16 +84,9 @@ impl Server {
         let leafs = ctx.leafs.iter().flat_map(|leafs| leafs.all());
         leafs.filter(|leaf| changed.contains(&leaf.account().name)).for_each(|leaf| leaf.review());
         let known = changed.iter().filter_map(|name| ctx.accounts.get(name));
-        let mut is_in_use = false;
         for account in known.filter(|account| account.stats.clients.load(Ordering::Relaxed) > 0) {
             ctx.close_surplus(&account);
-            is_in_use = true;
-        }
-        if is_in_use {
-            let clients = ctx.registry.all();
-            let concerned =
-                clients.iter().filter(|client| changed.contains(&client.account().name));
-            concerned.for_each(|client| client.review());
+            ctx.registry.of_account(account.id).iter().for_each(|client| client.review());
         }
     }
 

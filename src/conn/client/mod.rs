@@ -236,6 +236,7 @@ impl Client {
                 return true;
             }
             before.stats.clients.fetch_sub(1, Ordering::Relaxed);
+            self.ctx.registry.change_account(self.cid(), Some(before.id), Some(account.id));
             before
         };
         self.ctx.counted(&before);
@@ -253,6 +254,8 @@ impl Client {
                 (true, false) => ctl.account.stats.clients.fetch_sub(1, Ordering::Relaxed),
                 _ => return,
             };
+            let id = ctl.account.id;
+            self.ctx.registry.change_account(self.cid(), Some(id), counted.then_some(id));
             ctl.account.clone()
         };
         self.ctx.counted(&account);

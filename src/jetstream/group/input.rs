@@ -112,10 +112,22 @@ impl Service for Group {
 
 impl Group {
     pub(super) fn subscribe(&self, subject: &[u8], sid: &[u8]) -> Arc<Subscription> {
-        let sub = Subscription::new(Arc::downgrade(self.endpoint()), subject, b"", sid);
-        let sub = Arc::new(sub);
-        self.traffic.load().sublist.insert(sub.clone()).expect("a valid subject");
+        let [sub] = self.subscribe_all([(subject, sid)]);
         sub
+    }
+
+    /// Subscribes to subjects with their sids, with one write to each route.
+    pub(super) fn subscribe_all<const N: usize>(
+        &self,
+        wanted: [(impl AsRef<[u8]>, &[u8]); N],
+    ) -> [Arc<Subscription>; N] {
+        let subs = wanted.map(|(subject, sid)| {
+            Arc::new(Subscription::new(Arc::downgrade(self.endpoint()), subject.as_ref(), b"", sid))
+        });
+        let sublist = &self.traffic.load().sublist;
+        let changes = subs.iter().map(|sub| sublist.coming(sub.clone()).expect("a valid subject"));
+        sublist.apply(&mut changes.collect());
+        subs
     }
 
     pub(super) fn listen(&self, inbox: Inbox) -> Arc<Subscription> {

@@ -289,7 +289,7 @@ impl Group {
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&group) as _;
         group.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
-        let subs = group.subjects.all().map(|(subject, sid)| group.subscribe(&subject, sid));
+        let subs = group.subscribe_all(group.subjects.all());
         group.state.lock().subs = subs.to_vec();
         node.groups.add(&group);
         Ok(group)
@@ -371,9 +371,9 @@ impl Group {
             node.groups.remove(self);
         }
         let inbox = state.inbox.take().map(|(_, sub)| sub);
-        for sub in state.subs.drain(..).chain(inbox) {
-            self.unsubscribe(&sub);
-        }
+        state.subs.extend(inbox);
+        self.traffic.load().sublist.remove_batch(&state.subs);
+        state.subs.drain(..).for_each(|sub| sub.close());
         state.recent = EntryCache::default();
         (state.memory, state.unsaved) = (None, None);
         state.held.clear();

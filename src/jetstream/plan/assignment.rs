@@ -361,14 +361,22 @@ pub struct Assigned {
 }
 
 impl Assigned {
-    /// The consumers' configurations, by name. Only that of `asked` is sure to hold its name: adding
-    /// one copies the configuration.
-    pub fn consumer_configs(&self, asked: &str) -> Vec<(String, Arc<ConsumerConfig>)> {
+    /// The configuration of `asked`, and perhaps those of its siblings, by name. Only its own is sure to
+    /// hold the name: adding one copies the configuration.
+    pub fn consumer_configs(
+        &self,
+        asked: &str,
+        with_siblings: bool,
+    ) -> Vec<(String, Arc<ConsumerConfig>)> {
         let config = |one: &ConsumerAssignment| match one.name == asked && one.is_nameless() {
             true => Arc::new(one.named_config()),
             false => one.config.clone(),
         };
-        self.consumers.iter().map(|(name, one)| (name.clone(), config(one))).collect()
+        let named = |(name, one): (&String, &Arc<ConsumerAssignment>)| (name.clone(), config(one));
+        match with_siblings {
+            true => self.consumers.iter().map(named).collect(),
+            false => self.consumers.get_key_value(asked).into_iter().map(named).collect(),
+        }
     }
 }
 
@@ -384,7 +392,8 @@ mod tests {
         };
         let stream = Arc::new(StreamAssignment::read(br#"{"stream":{}}"#).unwrap());
         let assigned = Assigned { stream, consumers: ["a", "b"].map(consumer).into() };
-        let configs = assigned.consumer_configs("a");
+        let configs = assigned.consumer_configs("a", true);
+        assert_eq!(assigned.consumer_configs("a", false), configs[..1]);
         assert_eq!(configs[0].1.name, "a");
         assert!(Arc::ptr_eq(&configs[1].1, &assigned.consumers["b"].config));
     }

@@ -37,15 +37,19 @@ pub fn propose_create(
     let (account_name, created) = (&account.account.name, cluster.creation_time());
     // The cluster would keep the assignment of a direct consumer after its end.
     config.direct = false;
+    let options = cluster.ctx.options.load_full();
     let read = |table: &Table| {
         let known =
             table.get(account_name, &stream_name).filter(|known| known.stream.created == since);
         let known = known.ok_or(errors::STREAM_NOT_FOUND)?;
-        let all = known.consumer_configs(consumer_config::name(&config));
-        Ok((known.stream.config.clone(), limits_for(&account.limits.load(), &config, known)?, all))
+        let (stream, limits) =
+            (&known.stream.config, limits_for(&account.limits.load(), &config, known)?);
+        let setting = Setting { stream, server: &options.limits, account: &limits, pedantic };
+        let with_siblings = consumer_config::needs_siblings(&setting, known.consumers.len());
+        let all = known.consumer_configs(consumer_config::name(&config), with_siblings);
+        Ok((stream.clone(), limits, all))
     };
     let check = |(stream, limits, all): &(Arc<StreamConfig>, AccountJetStream, Vec<_>)| {
-        let options = cluster.ctx.options.load();
         let setting = Setting { stream, server: &options.limits, account: limits, pedantic };
         let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
         consumer_config::plan(config.clone(), action, &setting, all, is_bound)
