@@ -7,6 +7,7 @@ use crate::cases::server::jetstream_cluster::replicas::{replicas_hold, stream_le
 use crate::kit::{eventually, never};
 use serde_json::json;
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 crate::cases! {
@@ -26,6 +27,12 @@ async fn the_third_replica_is_unhealthy(cx: Cx) {
         js.publish("S", "lost").await;
     }
     replicas_hold(&cluster, "S", [20, 1, 20]).await;
+    // A replica writes its stream's files some time after its log.
+    let has_all = |file: &PathBuf| {
+        let is_block = file.ends_with("streams/S/msgs/1.blk");
+        is_block && memchr::memmem::find_iter(&fs::read(file).unwrap(), b"lost").count() == 15
+    };
+    eventually(ELECTION, async || files_below(&cluster.store(2)).iter().any(has_all)).await;
     (0..3).for_each(|at| cluster.kill(at));
     if cx.on_upstream() {
         return;
