@@ -27,8 +27,19 @@ impl Cluster {
 
 #[test]
 fn no_empty_replica_leads_after_the_restoring_server_has_died() {
+    restore_and_kill(1, false);
+}
+
+#[test]
+fn no_empty_replica_leads_after_its_own_restart() {
+    restore_and_kill(1, true);
+    restore_and_kill(0, true);
+}
+
+/// Kills the restoring server as soon as two logs have so many entries.
+fn restore_and_kill(entries: u64, restarts_others: bool) {
     let network = Delay { usual: 5 * MILLI, rare: 5 * MILLI, rare_one_in: 2 };
-    with_cluster_in(Settings { network, ..Settings::default() }, async |cluster| {
+    with_cluster_in(Settings { network, ..Settings::default() }, async move |cluster| {
         cluster.create(3).await;
         assert_eq!(cluster.publish().await, Some(1));
         let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
@@ -44,17 +55,21 @@ fn no_empty_replica_leads_after_the_restoring_server_has_died() {
         cluster.first_payload(upload, &archive, "r").await;
         let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
         socket.write_all(format!("PUB {upload} r 0\r\n\r\n").as_bytes()).await.unwrap();
-        let status = |at: usize| {
-            let stream = cluster.servers[at].1.jetstream()?.account("$G")?.stream("S").ok()?;
-            Some(stream.replica()?.group()?.status())
-        };
+        let stream = |at: usize| cluster.servers[at].1.jetstream()?.account("$G")?.stream("S").ok();
+        let status = |at: usize| Some(stream(at)?.replica()?.group()?.status());
         let end = cluster.world.now() + SETTLE;
-        while (0..3).filter_map(status).filter(|it| it.last.1 > 0).count() < 2 {
+        while (0..3).filter_map(status).filter(|it| it.last.1 >= entries).count() < 2 {
             assert!(cluster.world.now() < end);
             cluster.world.sleep(MILLI / 20).await;
         }
-        let founder = (0..3).find(|at| status(*at).is_some_and(|it| it.is_leader)).unwrap();
+        let founder =
+            (0..3).find(|at| stream(*at).is_some_and(|it| it.state().messages == 1)).unwrap();
         cluster.servers[founder].0.die(Death::Kill);
+        for at in (0..3).filter(|at| restarts_others && *at != founder) {
+            cluster.world.sleep(50 * MILLI).await;
+            cluster.servers[at].0.die(Death::Kill);
+            cluster.servers[at] = super::start(cluster.servers[at].0.host().start()).await;
+        }
         cluster.world.sleep(SETTLE).await;
         cluster.restart(founder).await;
         assert_eq!([0, 1, 2].map(|at| cluster.stream(at).state().messages), [1; 3]);

@@ -71,7 +71,7 @@ pub use node::Node;
 pub use owner::{ApplyResult, Event, Owner};
 pub use recent::EntryCache;
 pub use running::Groups;
-pub use setup::GroupSetup;
+pub use setup::{Founding, GroupSetup};
 pub use shared_logs::SharedLogs;
 pub use status::{Health, Status};
 
@@ -218,8 +218,10 @@ impl Group {
         let is_new = start.new && !start.joins;
         let mut core = Core::new(now, start);
         core.set_assigned(setup.assigned);
-        if setup.awaits_state {
-            core.await_initial_state();
+        match setup.founding {
+            Some(Founding::BringsState(state)) => core.set_initial_state(state),
+            Some(Founding::AwaitsState) => core.await_initial_state(),
+            None => {}
         }
         core.note_absent_since(node.groups.absent_since(&setup.name, now));
         if core.is_doubtful() {

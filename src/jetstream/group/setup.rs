@@ -4,7 +4,18 @@ use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::desired::same;
 use crate::model::StorageType;
 use crate::raft::wire::{Extension, PeerId, PeerState};
+use bytes::Bytes;
 use std::collections::BTreeMap;
+
+/// A member's part in a group that begins with the data of one server, as after a restore. It only
+/// matters while the member's log is empty.
+#[derive(Clone, Debug)]
+pub enum Founding {
+    /// It has the data, and this is their snapshot.
+    BringsState(Bytes),
+    /// Another member has them.
+    AwaitsState,
+}
 
 /// How a group begins on this server.
 #[derive(Clone, Debug, Default)]
@@ -25,8 +36,8 @@ pub struct GroupSetup {
     pub maybe_lost: bool,
     /// The group has data that this member lacks.
     pub joins: bool,
-    /// The first leader will propose that data as a snapshot.
-    pub awaits_state: bool,
+    /// Set if only one member had that data when the group began.
+    pub founding: Option<Founding>,
     /// The meta layer controls the membership.
     pub managed: bool,
     /// This member never leads.
@@ -64,7 +75,7 @@ impl GroupSetup {
             existed: !is_new,
             maybe_lost: false,
             joins: assigned.scale_up && !has_initial_state && !all_have_data,
-            awaits_state: false,
+            founding: None,
             managed: true,
             observer: false,
             preferred: PeerId::decode(preferred.as_bytes()),

@@ -273,9 +273,7 @@ impl Core {
         self.terms.push(entry.header.term);
         let index = self.last().index;
         assert_eq!(index, entry.index(), "entries are stored in order");
-        let is_of_election =
-            |it: Entry<'_>| matches!(it.kind, EntryKind::PeerState | EntryKind::LeaderTransfer);
-        self.has_data(now, entry.entries().all(is_of_election));
+        self.has_data(now);
         let before = self.members.size();
         for item in entry.control_entries() {
             if let Some(change) = Change::of(&item) {

@@ -240,7 +240,12 @@ impl Core {
             state.peers.sort_unstable();
             state.peers.dedup();
         }
-        self.append(now, Batch::of(EntryKind::PeerState, &state.encode()));
+        let mut first = Batch::of(EntryKind::PeerState, &state.encode());
+        if let Some(state) = &self.initial_state {
+            let is_added = first.push(EntryKind::Snapshot, &[state]);
+            assert!(is_added, "a snapshot fits an entry");
+        }
+        self.append(now, first);
     }
 
     pub(super) fn append_members(&mut self, now: Mono) -> u64 {

@@ -50,6 +50,7 @@ pub use terms::{Position, Terms};
 
 use crate::base::{Mono, Rng};
 use crate::raft::wire::{AppendEntry, PeerId, PeerState};
+use bytes::Bytes;
 use follower::Following;
 use leader::Leading;
 use members::{Change, Members};
@@ -198,8 +199,8 @@ pub struct Core {
     leader_at: Option<u64>,
     initializing: bool,
     joining: bool,
-    /// See [`Core::await_initial_state`].
-    awaits_state: bool,
+    /// See [`Core::set_initial_state`].
+    initial_state: Option<Bytes>,
     /// Whether the owner wants this member to be the first leader.
     preferred: bool,
 
@@ -287,7 +288,7 @@ impl Core {
             leader_at: None,
             initializing,
             joining,
-            awaits_state: false,
+            initial_state: None,
             preferred: false,
             members,
             assigned: Vec::new(),
@@ -486,17 +487,23 @@ impl Core {
         self.doubtful || (self.last().index == 0 && !self.initializing)
     }
 
-    /// Keeps a joining member from leading while its log has only the entries of elections. The first
-    /// leader may end before it has proposed the state that only its owner has.
+    /// Names the snapshot of data that only this member's owner has. It becomes a part of the group's
+    /// first entry, so every member with a log knows of the data, whenever this one fails.
+    pub fn set_initial_state(&mut self, state: Bytes) {
+        self.initial_state = (self.last().index == 0).then_some(state);
+    }
+
+    /// Keeps this member from leading until it has that entry, also after a restart.
     pub fn await_initial_state(&mut self) {
-        self.awaits_state = true;
+        if self.last().index == 0 && !self.observer {
+            (self.joining, self.observer) = (true, true);
+        }
     }
 
     /// Notes that the log is not empty any more.
-    fn has_data(&mut self, now: Mono, is_of_election: bool) {
-        self.initializing = false;
-        self.awaits_state &= is_of_election;
-        if !self.awaits_state && mem::take(&mut self.joining) {
+    fn has_data(&mut self, now: Mono) {
+        (self.initializing, self.initial_state) = (false, None);
+        if mem::take(&mut self.joining) {
             self.set_observer(now, false);
         }
     }

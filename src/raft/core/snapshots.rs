@@ -92,7 +92,7 @@ impl Core {
         (self.checkpoint, self.carried) = (None, None);
         (self.commit, self.released) = (end.index, end.index);
         self.backlog = (end.index, None);
-        self.has_data(now, false);
+        self.has_data(now);
         self.actions.push(Action::SaveSnapshot { snapshot: snapshot.clone(), keeps_rest });
         self.actions.push(Action::Restore(snapshot));
     }

@@ -5,7 +5,7 @@ use super::entries::{MESSAGE, Message};
 use super::{Gap, Replica};
 use crate::base::{Mono, json, text};
 use crate::broker::{Posts, service};
-use crate::jetstream::group::{Group, Node};
+use crate::jetstream::group::{Group, Node, ReplicaState};
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::PeerId;
 use crate::store::stream::{Filter, StoreError, StoredMessage};
@@ -113,6 +113,14 @@ impl Replica {
         let Ok(request) = json::from_slice::<SyncRequest>(request) else { return };
         let (Some(stream), Some(group)) = (self.stream.upgrade(), self.group()) else { return };
         let lag = request.last_seq.saturating_sub(request.first_seq.saturating_sub(1));
+        // A follower may ask for what the term's first entry names before its leader has taken office.
+        while group.status().is_leader
+            && matches!(self.state(), ReplicaState::Joining | ReplicaState::Following)
+            && self.lifecycle.has(&group)
+            && !stream.ctx.tasks.is_cancelled()
+        {
+            stream.ctx.hub.env.clock().sleep(POLL).await;
+        }
         if !self.serves(&stream, &request) {
             return;
         }

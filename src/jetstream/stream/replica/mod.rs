@@ -46,7 +46,7 @@ use crate::broker::{Endpoint, Service, Subscription, service};
 use crate::jetstream::events;
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::group::{
-    Group, GroupSetup, Halt, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
+    Founding, Group, GroupSetup, Halt, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
 };
 use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::model::RetentionPolicy;
@@ -280,9 +280,19 @@ impl Replica {
             [("type", "stream"), ("account", assignment.account()), ("stream", &stream.name)];
         let has_initial_state = self.has_initial_state.load(Ordering::Acquire);
         let node = self.node().ok_or(LogError::NoPeers)?;
+        let founding = match group.founder().filter(|founder| group.has(*founder)) {
+            Some(founder) if founder != node.id => {
+                // In memory, every restart empties the log, also long after the founding.
+                (stream.dir().is_some() && stream.state().last_seq == 0)
+                    .then_some(Founding::AwaitsState)
+            }
+            Some(_) if has_initial_state => {
+                self.snapshot().map(|state| Founding::BringsState(state.into()))
+            }
+            _ => None,
+        };
         let setup = GroupSetup {
-            // Only our servers are sure to propose a state, also an empty one.
-            awaits_state: group.founder().is_some_and(|founder| node.peers().is_ours(founder)),
+            founding,
             ..GroupSetup::of(group, group.store, &labels, is_new, has_initial_state)
         };
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
