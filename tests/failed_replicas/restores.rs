@@ -27,17 +27,18 @@ impl Cluster {
 
 #[test]
 fn no_empty_replica_leads_after_the_restoring_server_has_died() {
-    restore_and_kill(1, false);
+    restore_and_kill(1, Death::Kill, false);
+    restore_and_kill(1, Death::PowerCut, false);
 }
 
 #[test]
 fn no_empty_replica_leads_after_its_own_restart() {
-    restore_and_kill(1, true);
-    restore_and_kill(0, true);
+    restore_and_kill(1, Death::Kill, true);
+    restore_and_kill(0, Death::Kill, true);
 }
 
 /// Kills the restoring server as soon as two logs have so many entries.
-fn restore_and_kill(entries: u64, restarts_others: bool) {
+fn restore_and_kill(entries: u64, death: Death, restarts_others: bool) {
     let network = Delay { usual: 5 * MILLI, rare: 5 * MILLI, rare_one_in: 2 };
     with_cluster_in(Settings { network, ..Settings::default() }, async move |cluster| {
         cluster.create(3).await;
@@ -64,7 +65,7 @@ fn restore_and_kill(entries: u64, restarts_others: bool) {
         }
         let founder =
             (0..3).find(|at| stream(*at).is_some_and(|it| it.state().messages == 1)).unwrap();
-        cluster.servers[founder].0.die(Death::Kill);
+        cluster.servers[founder].0.die(death);
         for at in (0..3).filter(|at| restarts_others && *at != founder) {
             cluster.world.sleep(50 * MILLI).await;
             cluster.servers[at].0.die(Death::Kill);
