@@ -17,7 +17,7 @@ impl Cluster {
         self.burst(0, &(0..count).map(create).collect::<Vec<_>>()).await;
     }
 
-    fn cut(&self, one: usize, other: usize) {
+    pub fn cut(&self, one: usize, other: usize) {
         let (one, other) = (self.servers[one].0.host(), self.servers[other].0.host());
         self.world.cut(one, other);
         self.world.cut(other, one);

@@ -5,6 +5,7 @@
 
 mod backlogs;
 mod failover;
+mod mqtt;
 mod power_cuts;
 mod restores;
 
@@ -47,7 +48,7 @@ async fn start(process: Process) -> (Process, Server) {
 async fn start_syncing(process: Process, setting: &str) -> (Process, Server) {
     let (env, name) = (process.env(), process.host().name());
     let config = format!(
-        "server_name: {name}, http_port: 8222
+        "server_name: {name}, http_port: 8222, mqtt {{ port: 1883 }}
          jetstream {{ store_dir: /data, {setting} }}
          cluster {{ name: C, port: 6222, routes: [nats://n0:6222, nats://n1:6222, nats://n2:6222] }}"
     );

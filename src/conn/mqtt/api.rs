@@ -9,6 +9,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::base::text::{go_duration, parse_u64, quote};
 use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hub, Post, Posts, service};
+use crate::wire::headers;
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::topic::RESERVED;
 use crate::wire::mqtt::{Ack, Reason, Version, domain, kind as packet};
@@ -577,8 +578,13 @@ impl Api {
         let subject = self.subject(operation, names)?;
         let (body, clock) = (encode(body), self.hub.env.clock());
         let end = clock.now().after(REPEATS.0);
+        let mut block = Vec::new();
+        if kind == kind::GET {
+            // A leader that was replaced unawares would answer with an old session or message.
+            headers::append(&mut block, headers::READ, headers::READ_LINEARIZABLE);
+        }
         loop {
-            let answer = self.ask(kind, "", &subject, b"", &body).await?;
+            let answer = self.ask(kind, "", &subject, &block, &body).await?;
             let may_repeat = || matches!(kind, kind::GET | kind::DELETE) && clock.now() < end;
             match read(&answer) {
                 Err(problem) if problem.is(ApiError::UNAVAILABLE) && may_repeat() => {}

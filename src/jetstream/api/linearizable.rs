@@ -6,16 +6,13 @@
 use super::{Call, MSG_GET, Mode, messages};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
-use crate::wire::headers;
-
-const HEADER: &[u8] = b"Nats-Read";
-const LINEARIZABLE: &[u8] = b"linearizable";
+use crate::wire::headers::{self, READ, READ_LINEARIZABLE};
 
 /// `STREAM.MSG.GET.<stream>`, with or without the header.
 pub(super) fn get(call: &Call<'_>) -> Answer {
-    match headers::value(&call.request.headers, HEADER) {
+    match headers::value(&call.request.headers, READ) {
         None => return messages::get(call),
-        Some(LINEARIZABLE) => {}
+        Some(READ_LINEARIZABLE) => {}
         Some(_) => return Err(errors::BAD_REQUEST),
     }
     let Some(group) = call.account.stream(&call.name(3))?.group() else {
@@ -37,6 +34,6 @@ fn get_confirmed(call: &Call<'_>) -> Answer {
     if stream.is_damaged() || !stream.leads() {
         return Err(errors::CLUSTER_NOT_AVAIL);
     }
-    headers::append(&mut call.headers.borrow_mut(), HEADER, LINEARIZABLE);
+    headers::append(&mut call.headers.borrow_mut(), READ, READ_LINEARIZABLE);
     answer
 }
