@@ -1,9 +1,15 @@
 //! What the paths that every message takes allocate: nothing, but for what grows now and then.
+//! Statistics allocate no more for a server that holds more.
 
+use nats_server::Server;
 use nats_server::base::Env;
+use nats_server::base::sim::{Settings, World};
+use nats_server::config::{Command, parse_args};
 use nats_server::model::{FileStreamInfo, StreamConfig};
 use nats_server::store::file::store::{FileStore, Options};
 use nats_server::store::stream::{Effects, NewMessage, StoredMessage, StreamStore};
+use std::path::Path;
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Messages that are counted.
@@ -58,4 +64,66 @@ fn reading_a_message_allocates_nothing() {
         }
     });
     assert!(counted.count_total < GROWTH, "{counted:?}");
+}
+
+/// The bytes that two simulated servers allocate in `minutes`, while a client of `b` has `subs`
+/// subscriptions. They publish their statistics, and `a` is asked for `page` each minute.
+fn allocated(configs: [&'static str; 2], page: &'static str, subs: u64, minutes: u64) -> u64 {
+    let world = World::new(1, Settings::default());
+    let client = world.add_host("client", 0).start();
+    for (name, config) in ["a", "b"].into_iter().zip(configs) {
+        let process = world.add_host(name, 0).start();
+        let env = process.env();
+        process.spawn(async move {
+            let config = format!("http_port: 8222, ping_max: 99\n{config}");
+            env.fs().write(Path::new("/conf"), config.as_bytes(), 0o600).expect("a file");
+            let command = parse_args(&env, &["-c".into(), "/conf".into()]);
+            let Ok(Command::Run { options, .. }) = command else { panic!("{config}") };
+            let _server = Box::pin(Server::start_in(env, *options)).await.expect("a server");
+            std::future::pending::<()>().await;
+        });
+    }
+    let env = client.env();
+    let run = async move {
+        world.sleep(Duration::from_secs(10)).await;
+        let subscriber = env.net().connect("b", 4222).await.expect("a connection");
+        let lines: String = (0..subs).map(|n| format!("SUB {n} {n}\r\n")).collect();
+        let text = format!("CONNECT {{\"verbose\":false}}\r\n{lines}");
+        subscriber.write_all(text.as_bytes()).await.expect("sent");
+        for _ in 0..minutes {
+            world.sleep(Duration::from_secs(60)).await;
+            let (http, mut seen) = (env.net().connect("a", 8222).await.expect("a page"), [0; 12]);
+            http.write_all(format!("GET {page} HTTP/1.0\r\n\r\n").as_bytes()).await.expect("sent");
+            http.read(&mut seen).await.expect("a response");
+            assert!(seen.ends_with(b"200"));
+        }
+    };
+    allocation_counter::measure(|| client.run_world(run)).bytes_total
+}
+
+/// Five further minutes must not cost a pointer for each subscription.
+fn copies_no_subscriptions(configs: [&'static str; 2], page: &'static str) {
+    // The first run also allocates what a process keeps.
+    allocated(configs, page, 0, 1);
+    let [without, with] = [0, COUNTED]
+        .map(|subs| allocated(configs, page, subs, 6) - allocated(configs, page, subs, 1));
+    assert!(with < without + 8 * COUNTED, "{with} bytes, {without} without subscriptions");
+}
+
+#[test]
+fn statistics_copy_no_subscriptions_of_a_route() {
+    let member = "cluster { name: C, port: 6222, routes: [nats://a:6222] }";
+    copies_no_subscriptions(["cluster { name: C, port: 6222 }", member], "/routez");
+}
+
+#[test]
+fn statistics_copy_no_subscriptions_of_a_leaf_node() {
+    let leaf = "leafnodes { remotes: [{ url: nats://a:7422 }] }";
+    copies_no_subscriptions(["leafnodes { port: 7422 }", leaf], "/leafz");
+}
+
+#[test]
+fn statistics_copy_no_subscriptions_of_a_gateway() {
+    let other = "gateway { name: B, port: 7222, gateways: [{ name: A, url: nats://a:7222 }] }";
+    copies_no_subscriptions(["gateway { name: A, port: 7222 }", other], "/varz");
 }

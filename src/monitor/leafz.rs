@@ -46,7 +46,7 @@ struct Proxy {
 }
 
 impl Leaf {
-    fn new(s: LeafSnapshot, subs: bool) -> Self {
+    fn new(s: LeafSnapshot) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Self {
             id: s.id,
@@ -61,11 +61,8 @@ impl Leaf {
             out_msgs: s.activity.out_msgs,
             in_bytes: s.activity.in_bytes,
             out_bytes: s.activity.out_bytes,
-            subscriptions: s.subs.len(),
-            subscriptions_list: match subs {
-                true => s.subs.iter().map(|sub| text(sub.subject())).collect(),
-                false => Vec::new(),
-            },
+            subscriptions: s.num_subs,
+            subscriptions_list: s.subs.iter().map(|sub| text(sub.subject())).collect(),
             compression: s.compression.as_str(),
             proxy: s.proxy_key.map(|key| Proxy { key }),
         }
@@ -78,11 +75,8 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let account = query.text("acc");
     let leafs = monitor.ctx.leafs.iter().flat_map(|leafs| leafs.all());
     let shown = |leaf: &LeafSnapshot| account.is_empty() || leaf.account == account;
-    let leafs: Vec<_> = leafs
-        .filter_map(|leaf| leaf.snapshot())
-        .filter(shown)
-        .map(|leaf| Leaf::new(leaf, subs))
-        .collect();
+    let leafs: Vec<_> =
+        leafs.filter_map(|leaf| leaf.snapshot(subs)).filter(shown).map(Leaf::new).collect();
     monitor.reply(&Leafz {
         server_id: monitor.server_id(),
         now: monitor.now(),

@@ -87,7 +87,7 @@ impl Route {
             out_msgs: s.activity.out_msgs,
             in_bytes: s.activity.in_bytes,
             out_bytes: s.activity.out_bytes,
-            subscriptions: s.subs.len(),
+            subscriptions: s.num_subs,
             subscriptions_list: match subs {
                 true => s.subs.iter().map(|(_, sub)| subject(sub)).collect(),
                 false => Vec::new(),
@@ -103,14 +103,16 @@ impl Route {
 }
 
 pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
-    let shown = query.subs()?;
+    let shown @ (subs, detail) = query.subs()?;
     monitor.count("/routez");
     let info = monitor.ctx.info.load();
     let settings = monitor.ctx.settings.load();
     let permissions = settings.options.cluster.permissions.clone().unwrap_or_default();
     let routes = monitor.ctx.routes.iter().flat_map(|routes| routes.registered());
-    let routes: Vec<_> =
-        routes.filter_map(|route| route.snapshot()).map(|route| Route::new(route, shown)).collect();
+    let routes: Vec<_> = routes
+        .filter_map(|route| route.snapshot(subs || detail))
+        .map(|route| Route::new(route, shown))
+        .collect();
     monitor.reply(&Routez {
         server_id: info.server_id.clone(),
         server_name: info.server_name.clone(),

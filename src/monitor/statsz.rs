@@ -10,8 +10,7 @@ use crate::base::host::Resources;
 use crate::base::json::is_zero;
 use crate::broker::Account;
 use crate::conn::Context;
-use crate::conn::gateway::GatewaySnapshot;
-use crate::conn::route::RouteSnapshot;
+use crate::conn::peer::Link;
 use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -69,10 +68,10 @@ struct Route {
 }
 
 impl Route {
-    fn new(of: &RouteSnapshot) -> Self {
+    fn new(of: Link) -> Self {
         Self {
-            rid: of.rid,
-            name: of.remote.server_name.clone(),
+            rid: of.id,
+            name: of.name,
             sent: Traffic { msgs: of.activity.out_msgs, bytes: of.activity.out_bytes },
             received: Traffic { msgs: of.activity.in_msgs, bytes: of.activity.in_bytes },
             pending: of.activity.pending,
@@ -102,19 +101,19 @@ struct JetStream {
 impl Gateway {
     fn all(ctx: &Context) -> Vec<Self> {
         let Some(gateways) = &ctx.gateways else { return Vec::new() };
-        let inbound: Vec<_> = gateways.inbound().iter().filter_map(|one| one.snapshot()).collect();
-        let outbound = gateways.outbound().into_iter().filter_map(|one| one.snapshot());
-        let of = |one: GatewaySnapshot| {
-            let from = || inbound.iter().filter(|other| other.cluster == one.cluster);
+        let inbound: Vec<_> = gateways.inbound().iter().filter_map(|one| one.figures()).collect();
+        let outbound = gateways.outbound().into_iter().filter_map(|one| one.figures());
+        let of = |one: Link| {
+            let from = || inbound.iter().filter(|other| other.name == one.name);
             Self {
-                gwid: one.gid,
+                gwid: one.id,
                 sent: Traffic { msgs: one.activity.out_msgs, bytes: one.activity.out_bytes },
                 received: Traffic {
                     msgs: from().map(|other| other.activity.in_msgs).sum(),
                     bytes: from().map(|other| other.activity.in_bytes).sum(),
                 },
                 inbound_connections: from().count(),
-                name: one.cluster,
+                name: one.name,
             }
         };
         outbound.map(of).collect()
@@ -140,7 +139,7 @@ impl Statsz {
         let sent_to_servers = traffic(&of_servers.out_msgs, &of_servers.out_bytes);
         let received_from_servers = traffic(&of_servers.in_msgs, &of_servers.in_bytes);
         let routes = ctx.routes.iter().flat_map(|routes| routes.registered());
-        let routes = routes.filter_map(|route| route.snapshot()).map(|route| Route::new(&route));
+        let routes = routes.filter_map(|route| route.figures()).map(Route::new);
         let resources = Resources::of(&ctx.hub.env);
         let slow = ByPeer::of(&stats.slow_consumers);
         let stale = ByPeer::of(&stats.stale_connections);

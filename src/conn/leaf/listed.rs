@@ -8,7 +8,7 @@ use crate::conn::client::Snapshot;
 impl Leaf {
     /// The current state with subscriptions; `None` during the handshake.
     pub fn as_client(&self) -> Option<Snapshot> {
-        let subs = self.snapshot()?.subs;
+        let subs = self.snapshot(true)?.subs;
         let tls = self.endpoint.out.tls().map(|tls| tls.agreed());
         Some(Snapshot { num_subs: subs.len(), subs, tls, ..self.summary() })
     }

@@ -20,6 +20,8 @@ pub struct LeafSnapshot {
     /// The key of the trusted proxy that the leaf node came through.
     pub proxy_key: Option<String>,
     pub activity: Activity,
+    pub num_subs: usize,
+    /// Empty unless they were asked for, since there may be millions.
     pub subs: Vec<Arc<Subscription>>,
 }
 
@@ -34,8 +36,9 @@ impl Leaf {
     }
 
     /// The current state; `None` during the handshake.
-    pub fn snapshot(&self) -> Option<LeafSnapshot> {
-        let subs = self.subs.all().into_iter().map(|(_, sub)| sub).collect();
+    pub fn snapshot(&self, with_subs: bool) -> Option<LeafSnapshot> {
+        let (num_subs, subs) = self.subs.listed(with_subs);
+        let subs = subs.into_iter().map(|(_, sub)| sub).collect();
         let activity = self.activity();
         let ctl = self.ctl();
         ctl.interest.as_ref()?;
@@ -48,6 +51,7 @@ impl Leaf {
             compression: Mode::of(&self.endpoint, ctl.compression.unwrap_or_default()),
             proxy_key: ctl.login.proxy_key.clone(),
             activity,
+            num_subs,
             subs,
         })
     }

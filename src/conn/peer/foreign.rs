@@ -25,6 +25,7 @@ struct Subs {
     last: Removed,
 }
 
+type Listed = Vec<(Arc<Account>, Arc<Subscription>)>;
 type Removed = Vec<(Arc<Account>, Vec<Arc<Subscription>>)>;
 
 #[derive(Debug, Default)]
@@ -165,8 +166,19 @@ impl Foreign {
         self.subs.lock().by_account.values().map(|one| one.subs.len()).sum()
     }
 
+    /// The length of [`Foreign::all`], and that list only if it `is_wanted`.
+    pub(in crate::conn) fn listed(&self, is_wanted: bool) -> (usize, Listed) {
+        if is_wanted {
+            let all = self.all();
+            return (all.len(), all);
+        }
+        let subs = self.subs.lock();
+        let known = subs.by_account.values().filter(|one| one.account.is_some());
+        (known.map(|one| one.subs.len()).sum(), Vec::new())
+    }
+
     /// All subscriptions in accounts that this server has.
-    pub(in crate::conn) fn all(&self) -> Vec<(Arc<Account>, Arc<Subscription>)> {
+    pub(in crate::conn) fn all(&self) -> Listed {
         let mut all = Vec::new();
         for OfAccount { account, subs } in self.subs.lock().by_account.values() {
             all.extend(subs.iter().filter_map(|sub| Some((account.clone()?, sub.clone()))));

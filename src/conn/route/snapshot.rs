@@ -18,6 +18,8 @@ pub struct RouteSnapshot {
     pub activity: Activity,
     pub account: String,
     pub compression: Mode,
+    pub num_subs: usize,
+    /// Empty unless they were asked for, since there may be millions.
     pub subs: Vec<(Arc<crate::broker::Account>, Arc<Subscription>)>,
 }
 
@@ -32,8 +34,8 @@ impl Route {
     }
 
     /// The current state; `None` before the peer's INFO.
-    pub fn snapshot(&self) -> Option<RouteSnapshot> {
-        let subs = self.subs.all();
+    pub fn snapshot(&self, with_subs: bool) -> Option<RouteSnapshot> {
+        let (num_subs, subs) = self.subs.listed(with_subs);
         let activity = self.activity();
         let ctl = self.ctl();
         Some(RouteSnapshot {
@@ -44,6 +46,7 @@ impl Route {
             activity,
             account: ctl.account.clone(),
             compression: Mode::of(&self.endpoint, ctl.compression.unwrap_or_default()),
+            num_subs,
             subs,
         })
     }
