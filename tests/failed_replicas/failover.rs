@@ -149,3 +149,24 @@ fn no_group_waits_for_a_timeout_when_a_bare_majority_returns() {
         }
     });
 }
+
+#[test]
+fn a_leader_whose_clock_was_ahead_delays_no_redelivery() {
+    const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.S.C";
+    const HOUR: i64 = 3_600_000_000_000;
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        let config = json!({"durable_name": "C", "ack_policy": "explicit"});
+        let request = json!({"stream_name": "S", "config": config});
+        let at = leader(&cluster.ask("$JS.API.CONSUMER.CREATE.S.C", request).await);
+        cluster.publish().await;
+        cluster.publish().await;
+        cluster.servers[at].0.host().step_wall(HOUR);
+        let first = cluster.request(NEXT, "2").await.unwrap();
+        let nak = format!("-NAK {}", json!({"delay": HOUR}));
+        cluster.request(first.split(' ').nth(2).unwrap(), &nak).await.unwrap();
+        cluster.ask("$JS.API.CONSUMER.LEADER.STEPDOWN.S.C", json!({})).await;
+        let again = cluster.request(NEXT, "2").await.expect("a redelivery");
+        assert!(again.contains("$JS.ACK.S.C.2.2."), "the NAK holds the first one back: {again}");
+    });
+}

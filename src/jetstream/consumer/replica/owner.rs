@@ -69,7 +69,7 @@ impl CommittedState {
 
     /// Applies an update and adds the finished sequences to `done`. The core rejects replayed
     /// updates.
-    fn update(&mut self, update: Update, now: i64, done: &mut Vec<u64>) {
+    fn update(&mut self, update: Update, now: i64, wall_ns: i64, done: &mut Vec<u64>) {
         (self.has_begun, self.is_in_log) = (true, true);
         let core = &mut self.core;
         match update {
@@ -80,6 +80,9 @@ impl CommittedState {
                 if std::mem::take(&mut self.is_as_opened) && consumer_seq == 1 {
                     core.reset(0);
                 }
+                // The leader's clock may be ahead. Only a NAK, which is no new delivery, means a later time.
+                let is_new = consumer_seq > core.state().delivered.consumer_seq;
+                let time = if is_new { time.min(wall_ns) } else { time };
                 let _ = core.update_delivered(consumer_seq, seq, deliveries, time);
                 if core.config.ack_policy == AckPolicy::None {
                     done.push(seq);
@@ -168,7 +171,7 @@ impl Replica {
         posts: &mut Posts,
     ) -> ApplyResult {
         let (config, mut done, mut is_reset) = (consumer.config(), Vec::new(), false);
-        let now = consumer.now();
+        let (now, wall_ns) = (consumer.now(), consumer.ctx.now_ns());
         {
             let mut committed = self.committed.lock();
             committed.core.config.max_deliver = config.max_deliver;
@@ -181,7 +184,7 @@ impl Replica {
                         is_reset |= matches!(update, Update::Reset(_));
                         // Until its start was committed, the consumer held back earlier messages.
                         is_reset |= !committed.is_in_log && matches!(update, Update::Begins(2..));
-                        committed.update(update, now, &mut done);
+                        committed.update(update, now, wall_ns, &mut done);
                         let seq = committed.core.state().delivered.stream_seq;
                         committed.recovered.updated(at, seq);
                     }
