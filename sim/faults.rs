@@ -2,6 +2,7 @@
 //! server at a time loses data, and the next only after the cluster has been healthy again.
 
 use crate::context::{Checked, Phase, SECOND, Sim, TICK};
+use crate::damage::pick_bit;
 use crate::family::copy_name;
 use crate::node::Node;
 use crate::plan::Fault;
@@ -289,7 +290,7 @@ impl Injection {
         });
         if !files.is_empty() {
             let (path, content) = sim.pick(&files);
-            let bit = sim.world.below(8 * content.len() as u64);
+            let bit = pick_bit(sim, path, content);
             sim.note(format_args!("bit {bit} of {} flips", path.display()));
             disk.flip_bit(path, bit).expect("the file has that bit");
         }

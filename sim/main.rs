@@ -4,6 +4,7 @@
 mod backup;
 mod client;
 mod context;
+mod damage;
 mod drills;
 mod extensions;
 mod family;
