@@ -14,10 +14,8 @@ pub const VERSION_LINE: &[u8] = b"NATS/1.0\r\n";
 pub const EMPTY: &[u8] = b"NATS/1.0\r\n\r\n";
 /// Tells a service in another account who sent a request.
 pub const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
-/// Says how recent the answer to a `STREAM.MSG.GET` has to be.
-pub const READ: &[u8] = b"Nats-Read";
-/// Value of [`READ`] that has a quorum confirm the leader first.
-pub const READ_LINEARIZABLE: &[u8] = b"linearizable";
+/// Has a quorum confirm the leader that answers a `STREAM.MSG.GET`, if the stream has replicas.
+pub const READ_QUORUM: &[u8] = b"Nats-Read-Quorum";
 /// Names the subject for trace events of a message.
 pub const TRACE_DEST: &[u8] = b"Nats-Trace-Dest";
 /// Value of [`TRACE_DEST`] that turns tracing off.

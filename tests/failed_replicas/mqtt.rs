@@ -1,36 +1,74 @@
-//! MQTT trusts no read of a leader that may have been replaced.
+//! MQTT's retained messages while servers are cut off or slow.
 
-use super::{MILLI, leader, with_cluster};
-use serde_json::json;
+use super::{Cluster, MILLI, leader, with_cluster};
+use nats_server::base::net::Stream;
+use serde_json::{Value, json};
 
-const CONNECT: &[u8] = b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01d";
 const CONNACK: &[u8] = b"\x20\x02\0\0";
 const RETAIN: &[u8] = b"\x33\x08\0\x01t\0\x01old";
 const PUBACK: &[u8] = b"\x40\x02\0\x01";
 const SUBSCRIBE: &[u8] = b"\x82\x06\0\x01\0\x01t\0";
+const PINGREQ: &[u8] = b"\xc0\0";
+const PINGRESP: &[u8] = b"\xd0\0";
+
+impl Cluster {
+    async fn device(&self, at: usize, keep_alive_s: u8) -> Stream {
+        let device = self.client.env().net().connect(&format!("n{at}"), 1883).await.unwrap();
+        let connect = [&b"\x10\x0d\0\x04MQTT\x04\x02\0"[..], &[keep_alive_s], b"\0\x01d"].concat();
+        assert_eq!(self.answers(&device, &connect).await, CONNACK);
+        device
+    }
+
+    /// All that comes until the server pauses, or closes the connection.
+    async fn answers(&self, device: &Stream, packet: &[u8]) -> Vec<u8> {
+        device.write_all(packet).await.unwrap();
+        let mut seen = [0; 64];
+        let mut len = device.read(&mut seen).await.unwrap();
+        while let Some(Ok(more @ 1..)) =
+            self.world.timeout(100 * MILLI, device.read(&mut seen[len..])).await
+        {
+            len += more;
+        }
+        seen[..len].to_vec()
+    }
+
+    /// Retains a message in a stream with this many replicas, and returns its leader.
+    async fn retain(&self, replicas: u8) -> usize {
+        assert_eq!(self.answers(&self.device(0, 0).await, RETAIN).await, PUBACK);
+        let info = || self.ask("$JS.API.STREAM.INFO.$MQTT_rmsgs", json!({}));
+        let mut config: Value = info().await["config"].take();
+        config["num_replicas"] = replicas.into();
+        self.ask("$JS.API.STREAM.UPDATE.$MQTT_rmsgs", config).await;
+        leader(&info().await)
+    }
+}
 
 #[test]
-fn a_leader_that_is_cut_off_sends_no_retained_message() {
-    with_cluster(async |cluster| {
-        let connect = async |at: usize| {
-            let socket = cluster.client.env().net().connect(&format!("n{at}"), 1883).await.unwrap();
-            let world = cluster.world.clone();
-            let exchange = async move |packet: &[u8]| {
-                socket.write_all(packet).await.unwrap();
-                world.sleep(3000 * MILLI).await;
-                let mut seen = [0; 64];
-                let len = socket.read(&mut seen).await.unwrap();
-                seen[..len].to_vec()
-            };
-            assert_eq!(exchange(CONNECT).await, CONNACK);
-            exchange
-        };
-        assert_eq!(connect(0).await(RETAIN).await, PUBACK);
-        let at = leader(&cluster.ask("$JS.API.STREAM.INFO.$MQTT_rmsgs", json!({})).await);
-        let exchange = connect(at).await;
-        assert!(exchange(SUBSCRIBE).await.ends_with(b"old"));
+fn a_server_that_is_cut_off_sends_a_retained_message_only_if_it_has_the_only_copy() {
+    for replicas in [1, 3] {
+        with_cluster(async move |cluster| {
+            let at = cluster.retain(replicas).await;
+            let device = cluster.device(at, 0).await;
+            assert!(cluster.answers(&device, SUBSCRIBE).await.ends_with(b"old"));
+            (1..3).for_each(|step| cluster.cut(at, (at + step) % 3));
+            cluster.world.sleep(3000 * MILLI).await;
+            assert_eq!(cluster.answers(&device, SUBSCRIBE).await.ends_with(b"old"), replicas == 1);
+        });
+    }
+}
 
-        (1..3).for_each(|step| cluster.cut(at, (at + step) % 3));
-        assert_eq!(exchange(SUBSCRIBE).await, b"", "the connection closes");
+#[test]
+fn a_slow_subscribe_does_not_count_against_the_keep_alive() {
+    with_cluster(async |cluster| {
+        let at = cluster.retain(3).await;
+        let device = cluster.device((at + 1) % 3, 1).await;
+        cluster.servers[at].0.set_paused(true);
+        for packet in [SUBSCRIBE, PINGREQ] {
+            device.write_all(packet).await.unwrap();
+            cluster.world.sleep(1000 * MILLI).await;
+        }
+        cluster.servers[at].0.set_paused(false);
+        let seen = cluster.answers(&device, PINGREQ).await;
+        assert!(seen.ends_with(&[b"old", PINGRESP, PINGRESP].concat()), "{seen:?}");
     });
 }

@@ -25,6 +25,8 @@ pub(super) struct Said {
     version: Version,
     /// The keep-alive timeout; zero means none.
     silence: Duration,
+    /// Whether the server is handling a packet; at first, the CONNECT.
+    is_handling: bool,
 }
 
 impl Client {
@@ -45,7 +47,12 @@ impl Client {
     pub(in crate::conn) fn name_mqtt(&self, id: &str, version: Version) {
         let mut ctl = self.ctl();
         ctl.label_suffix = format!(" - {}", quote(id.as_bytes())).into_boxed_str();
-        ctl.mqtt = Some(Box::new(Said { id: id.to_owned(), version, silence: Duration::ZERO }));
+        ctl.mqtt = Some(Box::new(Said {
+            id: id.to_owned(),
+            version,
+            silence: Duration::ZERO,
+            is_handling: true,
+        }));
     }
 
     /// Starts the keep-alive timer, which closes the client after `silence` without input.
@@ -74,6 +81,14 @@ impl Client {
         }
     }
 
+    /// Suspends the keep-alive while the server handles a packet, since it reads no PINGREQ meanwhile.
+    pub(in crate::conn) fn set_handling(&self, is_handling: bool) {
+        self.heard();
+        if let Some(mqtt) = &mut self.ctl().mqtt {
+            mqtt.is_handling = is_handling;
+        }
+    }
+
     /// Records the time of the client's last publish or subscribe.
     pub(in crate::conn) fn active(&self, now: Mono) {
         self.last.store(now.0, Ordering::Relaxed);
@@ -88,7 +103,8 @@ impl Client {
         let until = {
             let ctl = self.ctl();
             let Some(mqtt) = &ctl.mqtt else { return };
-            ctl.last_ping_in.after(mqtt.silence)
+            let since = if mqtt.is_handling { now } else { ctl.last_ping_in };
+            since.after(mqtt.silence)
         };
         if until <= now { self.close(CloseReason::ReadError) } else { self.await_mqtt(until) }
     }

@@ -244,6 +244,9 @@ pub(super) struct Get<'a> {
     pub(super) last_by_subj: &'a str,
     #[serde(skip_serializing_if = "json::is_zero")]
     pub(super) next_by_subj: &'a str,
+    /// Whether a leader may answer without a quorum, although it may have been replaced unawares.
+    #[serde(skip)]
+    pub(super) may_be_stale: bool,
 }
 
 impl Api {
@@ -575,16 +578,20 @@ impl Api {
         names: &[&str],
         body: &impl Serialize,
     ) -> Result<T, ApiError> {
-        let subject = self.subject(operation, names)?;
+        self.request_to(kind, &self.subject(operation, names)?, b"", body).await
+    }
+
+    async fn request_to<T: DeserializeOwned + Default>(
+        &self,
+        kind: &'static str,
+        subject: &str,
+        headers: &[u8],
+        body: &impl Serialize,
+    ) -> Result<T, ApiError> {
         let (body, clock) = (encode(body), self.hub.env.clock());
         let end = clock.now().after(REPEATS.0);
-        let mut block = Vec::new();
-        if kind == kind::GET {
-            // A leader that was replaced unawares would answer with an old session or message.
-            headers::append(&mut block, headers::READ, headers::READ_LINEARIZABLE);
-        }
         loop {
-            let answer = self.ask(kind, "", &subject, &block, &body).await?;
+            let answer = self.ask(kind, "", subject, headers, &body).await?;
             let may_repeat = || matches!(kind, kind::GET | kind::DELETE) && clock.now() < end;
             match read(&answer) {
                 Err(problem) if problem.is(ApiError::UNAVAILABLE) && may_repeat() => {}
@@ -632,7 +639,11 @@ impl Api {
         struct Got {
             message: Option<Message>,
         }
-        let got: Got = self.request(kind::GET, "STREAM.MSG.GET", &[stream], &which).await?;
+        let (subject, mut block) = (self.subject("STREAM.MSG.GET", &[stream])?, Vec::new());
+        if !which.may_be_stale {
+            headers::append(&mut block, headers::READ_QUORUM, b"true");
+        }
+        let got: Got = self.request_to(kind::GET, &subject, &block, &which).await?;
         let none = || "no message found".to_owned();
         // An account can forge answers, by a mapping. Walks along a stream must end all the same.
         let is_asked = |message: &Message| message.seq >= which.seq && message.seq < u64::MAX;

@@ -6,13 +6,17 @@
 use super::{Call, MSG_GET, Mode, messages};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
-use crate::wire::headers::{self, READ, READ_LINEARIZABLE};
+use crate::wire::headers;
+
+const HEADER: &[u8] = b"Nats-Read";
+const LINEARIZABLE: &[u8] = b"linearizable";
 
 /// `STREAM.MSG.GET.<stream>`, with or without the header.
 pub(super) fn get(call: &Call<'_>) -> Answer {
-    match headers::value(&call.request.headers, READ) {
+    match headers::value(&call.request.headers, HEADER) {
+        None if asks_replicas(call) => {}
         None => return messages::get(call),
-        Some(READ_LINEARIZABLE) => {}
+        Some(LINEARIZABLE) => {}
         Some(_) => return Err(errors::BAD_REQUEST),
     }
     let Some(group) = call.account.stream(&call.name(3))?.group() else {
@@ -26,6 +30,12 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
     call.answer_with_quorum(MSG_GET, ask, |call, ()| get_confirmed(call))
 }
 
+/// Whether this is a get of MQTT for a replicated stream. Its other streams must serve without a meta leader.
+fn asks_replicas(call: &Call<'_>) -> bool {
+    headers::value(&call.request.headers, headers::READ_QUORUM).is_some()
+        && call.account.stream(&call.name(3)).is_ok_and(|stream| stream.group().is_some())
+}
+
 /// The response repeats the header, since an upstream leader ignores it.
 fn get_confirmed(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(3))?;
@@ -34,6 +44,6 @@ fn get_confirmed(call: &Call<'_>) -> Answer {
     if stream.is_damaged() || !stream.leads() {
         return Err(errors::CLUSTER_NOT_AVAIL);
     }
-    headers::append(&mut call.headers.borrow_mut(), READ, READ_LINEARIZABLE);
+    headers::append(&mut call.headers.borrow_mut(), HEADER, LINEARIZABLE);
     answer
 }

@@ -525,10 +525,13 @@ impl Connection {
             let text = "a route or gateway is too far behind; try again later".to_owned();
             return Err(Ended::because(Reason::BUSY, text));
         }
-        match kind {
+        self.inner.who.client.set_handling(true);
+        let done = match kind {
             kind::CONNECT if self.link.is_none() => self.connect(body).await,
             _ => self.allowance().admit(pin!(self.packet_of_session(kind, body))).await,
-        }
+        };
+        self.inner.who.client.set_handling(false);
+        done
     }
 
     async fn packet_of_session(&mut self, kind: u8, body: &[u8]) -> Result<(), Ended> {

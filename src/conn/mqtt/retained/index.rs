@@ -259,7 +259,12 @@ impl Index {
     ) -> Result<Option<Message>, ApiError> {
         let stored = format!("{}{}", RETAINED.1, String::from_utf8_lossy(subject));
         let last = Get { last_by_subj: &stored, ..Get::default() };
-        let message = api.get(RETAINED.0, last).await.inspect_err(|e| {
+        // The index is current, so only an answer that is behind it needs a quorum.
+        let mut found = api.get(RETAINED.0, Get { may_be_stale: true, ..last }).await;
+        if found.as_ref().map_or_else(|e| e.is(ApiError::NO_MESSAGE), |it| it.seq < seq) {
+            found = api.get(RETAINED.0, last).await;
+        }
+        let message = found.inspect_err(|e| {
             if e.is(ApiError::NO_MESSAGE) {
                 self.subjects.lock().remove(subject, seq);
             }
