@@ -1,6 +1,7 @@
 //! Streams and consumers whose leader lags behind the meta group.
 
 use crate::kit::{JETSTREAM, Server, cluster, eventually, free_port};
+use nats_server::raft::wire::PeerId;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -48,6 +49,8 @@ fn a_leader_that_stays_goes_on_dropping_unwanted_messages() {
 #[test]
 fn a_new_leader_keeps_messages_for_consumers_that_it_missed() {
     let mut servers = interest_stream();
+    let id = |it: &Server| it.get("/varz")["server_name"].as_str().map(PeerId::of_server);
+    servers[..3].sort_by_cached_key(id);
     servers[0].stop();
     let config = json!({"durable_name": "c", "ack_policy": "explicit", "filter_subject": "S.c"});
     let request = json!({"stream_name": "S", "config": config});
@@ -59,11 +62,13 @@ fn a_new_leader_keeps_messages_for_consumers_that_it_missed() {
 
     // Two servers are a majority for the stream, but not for the meta group.
     servers[..2].iter_mut().for_each(Server::run);
+    let mut restarts = 0..30;
     while eventually("the stream has a leader", || servers[..2].iter().position(leads)) != 0 {
-        // The ack shows that the follower is current, so the stop hands over to it.
+        assert!(restarts.next().is_some(), "the first server never leads");
+        // The ack shows that the logs are equal. After a common start, the lower id then goes first.
         store(&servers[1], "S.other");
-        servers[1].stop();
-        servers[1].run();
+        servers[..2].iter_mut().rev().for_each(Server::stop);
+        servers[..2].iter_mut().for_each(Server::run);
     }
     store(&servers[0], "S.c");
     let last_seq = store(&servers[0], "S.other");
