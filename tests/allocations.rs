@@ -119,7 +119,9 @@ fn statistics_copy_no_subscriptions_of_a_route() {
 #[test]
 fn statistics_copy_no_subscriptions_of_a_leaf_node() {
     let leaf = "leafnodes { remotes: [{ url: nats://a:7422 }] }";
-    copies_no_subscriptions(["leafnodes { port: 7422 }", leaf], "/leafz");
+    for page in ["/leafz", "/connz"] {
+        copies_no_subscriptions(["leafnodes { port: 7422 }", leaf], page);
+    }
 }
 
 #[test]

@@ -1,16 +1,16 @@
 //! A leaf connection as `/connz` and events list it among the clients.
 
-use super::Leaf;
+use super::{Leaf, LeafSnapshot};
 use crate::auth::users::ConnectionType;
 use crate::broker::CloseReason;
 use crate::conn::client::Snapshot;
 
 impl Leaf {
-    /// The current state with subscriptions; `None` during the handshake.
-    pub fn as_client(&self) -> Option<Snapshot> {
-        let subs = self.snapshot(true)?.subs;
+    /// The current state; `None` during the handshake.
+    pub fn as_client(&self, with_subs: bool) -> Option<Snapshot> {
+        let LeafSnapshot { num_subs, subs, .. } = self.snapshot(with_subs)?;
         let tls = self.endpoint.out.tls().map(|tls| tls.agreed());
-        Some(Snapshot { num_subs: subs.len(), subs, tls, ..self.summary() })
+        Some(Snapshot { num_subs, subs, tls, ..self.summary() })
     }
 
     /// The state without subscriptions and TLS details, for events.
@@ -41,7 +41,7 @@ impl Leaf {
 
     /// Records the connection as closed, and publishes the disconnect event if it had joined.
     pub(super) fn list_as_closed(&self) {
-        let joined = self.as_client();
+        let joined = self.as_client(true);
         let observer = self.ctx.observer().filter(|_| joined.is_some());
         let open = joined.unwrap_or_else(|| self.summary());
         let reason = self.endpoint.closing().or(Some(CloseReason::ClientClosed));

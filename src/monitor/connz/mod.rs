@@ -175,7 +175,8 @@ impl Wanted<'_> {
             // A client may have logged in to another account meanwhile.
             found.retain(|s: &Arc<Snapshot>| self.account.is_empty() || s.account == self.account);
             let leafs = monitor.ctx.leafs.iter().flat_map(|leafs| leafs.all());
-            let mut leafs: Vec<_> = leafs.filter_map(|leaf| leaf.as_client()).collect();
+            let with_subs = self.shown.subs || self.shown.subs_detail || !self.subject.is_empty();
+            let mut leafs: Vec<_> = leafs.filter_map(|leaf| leaf.as_client(with_subs)).collect();
             leafs.retain(|leaf| self.account.is_empty() || leaf.account == self.account);
             total += leafs.len();
             leafs.retain(|leaf| one_of(leaf.cid) && self.is_interested(|| leaf.subs.clone()));
