@@ -17,9 +17,9 @@ use nats_server::base::fs::{Fs, MemFs};
 use nats_server::base::{Env, Mono, Rng};
 use nats_server::config::load_str;
 use nats_server::ds::seq_set::SeqSet;
-use nats_server::raft::core::{Action, Core, Inbox, Saved, Source, Start};
+use nats_server::raft::core::{Action, Core, Inbox, Position, Saved, Source, Start};
 use nats_server::raft::wire::{
-    AppendEntry, AppendEntryResponse, Batch, EntryKind, PeerId, PeerState, PreVoteResponse,
+    AppendEntry, AppendEntryResponse, Batch, Beat, EntryKind, PeerId, PeerState, PreVoteResponse,
     VoteRequest, VoteResponse,
 };
 use nats_server::store::archive::{Reader, Writer};
@@ -559,6 +559,16 @@ pub fn raft(data: &[u8]) {
             4 | 5 => {
                 if let Some(answer) = AppendEntryResponse::decode(content) {
                     core.append_response(now, answer, (kind & 1 != 0).then(reply), None);
+                } else if let Some(beat) = Beat::decode(content) {
+                    assert_eq!(beat.encode(), content);
+                    for group in beat.groups {
+                        core.beat(
+                            now,
+                            beat.from,
+                            Position { term: group.term, index: group.index },
+                        );
+                        core.beat_confirmed(now, beat.from, group.term);
+                    }
                 }
             }
             6 => {

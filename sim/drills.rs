@@ -1,11 +1,12 @@
 //! Events that begin on a healthy cluster, each with a promise of its own.
 
 use crate::client::Client;
-use crate::context::{Checked, PATIENCE, SECOND, Sim};
+use crate::context::{Checked, Failure, PATIENCE, SECOND, Sim};
 use crate::damage::pick_bit;
 use crate::family::{Family, Keeps};
 use crate::node::Node;
 use crate::plan::{Drill, Fault};
+use crate::run::MAJORITY_MAX;
 use crate::workloads::User;
 use crate::{ensure, planned};
 use nats_server::base::fs::CrashFs;
@@ -39,8 +40,36 @@ pub async fn at_last(sim: &Rc<Sim>) -> Checked {
         Some(Drill::PlannedWork) => planned::drill(sim).await,
         Some(Drill::Rollback) => rollback(sim).await,
         Some(Drill::UnknownEntry) => unknown_entry(sim).await,
+        _ if sim.nodes.len() > 1 && sim.one_in(3) => quiet_groups(sim).await,
         _ => Ok(()),
     }
+}
+
+/// Idle groups stay healthy without elections, and replace a leader that falls silent.
+async fn quiet_groups(sim: &Rc<Sim>) -> Checked {
+    sim.world.count("drill: quiet groups");
+    sim.sleep(10 * SECOND).await;
+    sim.within(PATIENCE, "unhealthy", async || sim.health().await).await?;
+    let node = some_leader(sim).await.unwrap_or_else(|| sim.pick(&sim.nodes));
+    let groups =
+        || sim.within(PATIENCE, "unhealthy", async || node.get(sim, "/raftz?acc=APP").await);
+    let before = groups().await?;
+    for _ in 0..10 {
+        sim.sleep(sim.up_to(3 * SECOND)).await;
+        sim.health().await.map_err(|text| Failure { check: "health flaps", text })?;
+    }
+    for (name, group) in groups().await?["APP"].as_object().into_iter().flatten() {
+        let (old, new) = (&before["APP"][name]["term"], &group["term"]);
+        ensure!(
+            old.is_null() || old == new,
+            "idle election",
+            "{name} went from term {old} to {new}"
+        );
+    }
+    let _held = sim.hold();
+    sim.left_out.set(sim.nodes.iter().position(|other| other.name() == node.name()));
+    sim.isolate(node);
+    sim.all_serve(MAJORITY_MAX, "majority does not serve").await
 }
 
 /// A server that stops in an orderly way has handed its streams to other leaders. One that is killed

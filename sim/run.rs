@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a majority may take to serve again.
-const MAJORITY_MAX: Duration = Duration::from_secs(30);
+pub const MAJORITY_MAX: Duration = Duration::from_secs(30);
 
 pub fn run(plan: Plan, world: &World) -> Checked {
     let sim = Sim::new(plan, world);

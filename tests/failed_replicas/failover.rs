@@ -6,11 +6,11 @@ use serde_json::json;
 
 impl Cluster {
     /// The stream's term on each server.
-    fn terms(&self) -> [u64; 3] {
+    pub fn terms(&self) -> [u64; 3] {
         [0, 1, 2].map(|at| self.stream(at).replica().unwrap().group().unwrap().term())
     }
 
-    async fn create_many(&self, count: usize) {
+    pub async fn create_many(&self, count: usize) {
         let create = |n| {
             (format!("STREAM.CREATE.S{n}"), json!({"name": format!("S{n}"), "num_replicas": 3}))
         };
@@ -23,7 +23,7 @@ impl Cluster {
         self.world.cut(other, one);
     }
 
-    async fn acknowledges(&self, at: usize) -> bool {
+    pub async fn acknowledges(&self, at: usize) -> bool {
         let seen = self.exchange(at, 4222, "CONNECT {}\r\nSUB r 1\r\nPUB S r 0\r\n\r\n").await;
         seen.contains("\"seq\"")
     }

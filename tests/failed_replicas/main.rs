@@ -7,6 +7,7 @@ mod backlogs;
 mod failover;
 mod mqtt;
 mod power_cuts;
+mod quiet;
 mod restores;
 
 use nats_server::Server;

@@ -11,6 +11,7 @@ use crate::raft::wire::{
 };
 use bytes::Bytes;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Ids of the subscriptions, which tell messages apart.
 const ENTRIES: &[u8] = b"e";
@@ -44,6 +45,8 @@ pub enum Input {
     Removal(PeerId),
     /// The routes to this peer have closed.
     Disconnected(PeerId),
+    /// A beat could not stand in for the heartbeat.
+    ResumeHeartbeats,
     /// The timer fired at this time.
     Due(Mono),
 }
@@ -210,7 +213,10 @@ impl State {
             }
             Input::Answer { answer, .. } => answer.term > core.term(),
             Input::Due(now) => !core.is_leader() && *now >= core.deadline(),
-            Input::Proposal(..) | Input::Removal(_) | Input::Disconnected(_) => false,
+            Input::Proposal(..)
+            | Input::Removal(_)
+            | Input::Disconnected(_)
+            | Input::ResumeHeartbeats => false,
         }
     }
 }
@@ -271,6 +277,7 @@ impl Group {
             }
             // On failure, the requester retries.
             Input::Removal(peer) => _ = core.remove_peer(now, peer),
+            Input::ResumeHeartbeats => core.resume_heartbeats(now),
             Input::Due(due) => {
                 state.timer.take_if(|at| *at <= due);
                 if state.sync_at.take_if(|at| *at <= due).is_some() {
@@ -280,6 +287,9 @@ impl Group {
                     self.update_pre_voters(&mut state.core);
                 }
                 state.core.tick(now);
+                if state.core.is_idle(now) {
+                    self.is_idle.store(true, Ordering::Relaxed);
+                }
             }
         }
     }

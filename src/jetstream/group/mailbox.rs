@@ -44,7 +44,7 @@ impl Group {
         let mut queue = self.mailbox.0.lock();
         for input in inputs {
             // Nothing would repeat a lost timer.
-            if queue.bytes < BYTES_MAX || matches!(input, Input::Due(_)) {
+            if queue.bytes < BYTES_MAX || matches!(input, Input::Due(_) | Input::ResumeHeartbeats) {
                 queue.bytes += input.size();
                 queue.waiting.push(input);
             }

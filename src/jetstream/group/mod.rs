@@ -19,6 +19,7 @@
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
 //! | `hand_over.rs` | a planned change of the leader |
+//! | `beats.rs` | one message to each server, for the heartbeats of all quiet groups |
 //! | `failover.rs` | noticing that a leader's server is gone |
 //! | `owner.rs` | delivering events to the owner, in order |
 //! | `lifecycle.rs` | the states of a stream's or consumer's replica |
@@ -37,6 +38,7 @@
 //! goes to a blocking thread.
 
 mod actions;
+mod beats;
 mod control;
 mod durability;
 pub mod extensions;
@@ -63,6 +65,7 @@ mod shared_logs;
 mod snapshots;
 mod status;
 
+pub use beats::Beats;
 pub use hand_over::{Drain, HandOver};
 pub(in crate::jetstream) use invariants::checked;
 pub use lifecycle::{Halt, ReplicaLifecycle, ReplicaState, Transition};
@@ -133,6 +136,8 @@ pub struct Group {
     ceded_meta_index: AtomicU64,
     /// An invariant has failed.
     aborted: AtomicBool,
+    /// Whether the next beat is to look at this group.
+    is_idle: AtomicBool,
     syncs: Syncs,
 }
 
@@ -284,6 +289,7 @@ impl Group {
             ceded_meta_index: AtomicU64::new(0),
             progressed,
             aborted: AtomicBool::new(false),
+            is_idle: AtomicBool::new(false),
             syncs: match node.shared_logs() {
                 Some(shared) => Syncs::Shared(shared.clone()),
                 None => Syncs::Own(ctx.commits.join(Arc::new(Syncer(me.clone())))),

@@ -50,6 +50,10 @@ impl Groups {
         }
     }
 
+    pub(super) fn get(&self, name: &str) -> Option<Arc<Group>> {
+        self.by_name.lock().get(name)?.upgrade()
+    }
+
     /// All running groups.
     pub fn all(&self) -> Vec<Arc<Group>> {
         let groups: Vec<_> = self.by_name.lock().values().cloned().collect();

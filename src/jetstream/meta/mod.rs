@@ -30,7 +30,7 @@ use crate::jetstream::common::subjects::{
 };
 use crate::jetstream::context::Context;
 use crate::jetstream::group::node::ASK_STATSZ;
-use crate::jetstream::group::{Group, GroupSetup, Node, Owner};
+use crate::jetstream::group::{Beats, Group, GroupSetup, Node, Owner};
 use crate::jetstream::plan::peers::Peer;
 use crate::model::StorageType;
 use crate::raft::log::LogError;
@@ -158,6 +158,7 @@ impl Cluster {
         if let Some(shared) = self.node.shared_logs() {
             self.ctx.tasks.spawn_abortable(shared.clone().run());
         }
+        self.ctx.tasks.spawn_abortable(Beats::run(self.node.clone()));
         tokio::join!(self.assets.clone().run(), self.run_upkeep(), self.time_out_confirmation());
     }
 

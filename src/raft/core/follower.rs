@@ -182,7 +182,7 @@ impl Core {
         false
     }
 
-    fn record_leader_contact(&mut self, now: Mono, leader: Option<PeerId>) {
+    pub(super) fn record_leader_contact(&mut self, now: Mono, leader: Option<PeerId>) {
         if self.leader != leader {
             self.set_leader(leader);
         }

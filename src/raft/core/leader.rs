@@ -39,7 +39,10 @@ pub enum ProposeError {
 /// The state of a leader.
 #[derive(Clone, Debug)]
 pub struct Leading {
-    heartbeat: Mono,
+    /// When the next heartbeat is due.
+    pub heartbeat: Mono,
+    /// When the last entry was appended.
+    appended: Mono,
     quorum_check: Mono,
     /// The index of this term's first entry. Once the owner has processed it, it has processed all
     /// entries of earlier leaders.
@@ -71,6 +74,11 @@ impl Leading {
     /// Cancels the catch-up of a removed peer.
     pub fn forget(&mut self, peer: PeerId) {
         self.catch_ups.remove(&peer);
+    }
+
+    /// The time of the last entry, unless a catch-up or a read is under way.
+    pub fn idle_since(&self) -> Option<Mono> {
+        (self.catch_ups.is_empty() && self.rounds.is_empty()).then_some(self.appended)
     }
 
     pub fn deadline(&self) -> Mono {
@@ -224,6 +232,7 @@ impl Core {
         self.contacts.values_mut().for_each(|contact| contact.matched = 0);
         self.role = Role::Leader(Leading {
             heartbeat: now,
+            appended: now,
             quorum_check: now.after(LOST_QUORUM),
             first: self.last().index + 1,
             catch_ups: BTreeMap::new(),
@@ -268,9 +277,16 @@ impl Core {
         Header { leader, term, commit, prev_term, prev_index, leader_term: 0 }
     }
 
+    pub(super) fn send_heartbeat(&mut self, now: Mono) {
+        self.publish(now, AppendEntry::heartbeat(self.header()), None);
+    }
+
     fn publish(&mut self, now: Mono, entry: AppendEntry, round: Option<u64>) {
         if let Role::Leader(leading) = &mut self.role {
             leading.heartbeat = now.after(HEARTBEAT).floor(TIMER_GRID);
+            if !entry.is_empty() {
+                leading.appended = now;
+            }
         }
         self.actions.push(Action::Publish { entry, round });
     }
@@ -295,7 +311,7 @@ impl Core {
             }
         }
         if now >= leading.heartbeat {
-            self.publish(now, AppendEntry::heartbeat(self.header()), None);
+            self.send_heartbeat(now);
         }
     }
 
@@ -346,7 +362,7 @@ impl Core {
         }
         if index == self.last().index {
             // Announce the commit at once: a client that knows of it may query a follower next.
-            self.publish(now, AppendEntry::heartbeat(self.header()), None);
+            self.send_heartbeat(now);
         } else if let Role::Leader(leading) = &mut self.role {
             leading.heartbeat = leading.heartbeat.min(now.after(COMMIT_DELAY));
         }

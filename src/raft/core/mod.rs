@@ -11,6 +11,7 @@
 //! | `pre_vote` | whether a campaign is needed, and when a crashed leader is replaced |
 //! | `follower` | which entries of a leader to store, when to catch up |
 //! | `leader` | appending, committing, catching followers up |
+//! | `quiet` | when a server's beat stands in for a heartbeat |
 //! | `membership` | changes of the members, eviction, rescue of the quorum |
 //! | `snapshots` | which entries a snapshot may replace |
 //! | `term_query` | how a member that has lost its term learns it again |
@@ -36,6 +37,7 @@ mod members;
 mod membership;
 mod owner;
 mod pre_vote;
+mod quiet;
 mod snapshots;
 mod term_query;
 mod terms;
@@ -45,6 +47,7 @@ pub use follower::CatchUp;
 pub use leader::ProposeError;
 pub use membership::MembershipError;
 pub use owner::PeerInfo;
+pub use quiet::BEAT_TIMEOUT;
 pub use snapshots::{Checkpoint, SnapshotError};
 pub use terms::{Position, Terms};
 

@@ -5,16 +5,19 @@
 //! | [`AppendEntry`] | `$NRG.AE.<group>`, or the inbox of a catch-up | [`AppendEntryResponse`] |
 //! | [`VoteRequest`] | `$NRG.V.<group>` | [`VoteResponse`] |
 //! | the same [for a pre-vote](VoteRequest::is_pre_vote) | `$NRG.V.<group>` | [`PreVoteResponse`], which upstream never gets |
+//! | [`Beat`], which upstream never gets | `$NRG.Q.<peer>` | a [`Beat`] on `$NRG.QR.<peer>` |
 //! | a forwarded proposal: its data alone | `$NRG.P.<group>` | an empty message, if asked for |
 //! | a forwarded removal: a [`PeerId`] alone | `$NRG.RP.<group>` | none |
 //!
 //! Numbers are little-endian. Decoding checks all lengths, so a peer's input cannot cause a panic.
 
 mod append_entry;
+mod beat;
 #[cfg(test)]
 mod tests;
 
 pub use append_entry::{AppendEntry, Batch, DecodeError, Entry, EntryKind, Header};
+pub use beat::{Beat, QuietGroup};
 
 use crate::base::codec::Cursor;
 use crate::model;

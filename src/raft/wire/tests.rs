@@ -11,6 +11,15 @@ fn numbers(numbers: &[u64]) -> Vec<u8> {
 }
 
 #[test]
+fn beats() {
+    let beat = Beat { from: PEER, groups: vec![QuietGroup { name: "S", term: 3, index: 258 }] };
+    let bytes = [b"yrzKKRBu", &numbers(&[3, 258])[..], b"\x01\0\0\0S"].concat();
+    assert_eq!(beat.encode(), bytes);
+    assert_eq!(Beat::decode(&bytes), Some(beat));
+    assert!((9..bytes.len()).all(|len| Beat::decode(&bytes[..len]).is_none()));
+}
+
+#[test]
 fn votes() {
     let request = VoteRequest { term: 3, last_term: 2, last_index: 258, candidate: PEER };
     let bytes = [&numbers(&[3, 2, 258])[..], b"yrzKKRBu"].concat();
