@@ -156,6 +156,12 @@ impl<T> Default for Cached<T> {
     }
 }
 
+impl<T> std::fmt::Debug for Cached<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Cached").finish_non_exhaustive()
+    }
+}
+
 impl<T: Send + 'static> Cached<T> {
     /// Passes the value to `read`, if it is still there. `read` must take no lock.
     pub fn with<R>(&self, read: impl FnOnce(&T) -> R) -> Option<R> {

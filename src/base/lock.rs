@@ -71,6 +71,8 @@ pub enum Rank {
     Logger,
     /// The files of an in-memory file system, which may include the log file.
     Disk,
+    /// An index of retained MQTT messages, whose copies are in the cache.
+    Retained,
     /// Locks whose holders take no others.
     Leaf,
 }

@@ -22,7 +22,7 @@ impl Cluster {
     /// All that comes until the server pauses, or closes the connection.
     async fn answers(&self, device: &Stream, packet: &[u8]) -> Vec<u8> {
         device.write_all(packet).await.unwrap();
-        let mut seen = [0; 64];
+        let mut seen = vec![0; 4096];
         let mut len = device.read(&mut seen).await.unwrap();
         while let Some(Ok(more @ 1..)) =
             self.world.timeout(100 * MILLI, device.read(&mut seen[len..])).await
@@ -70,5 +70,37 @@ fn a_slow_subscribe_does_not_count_against_the_keep_alive() {
         cluster.servers[at].0.set_paused(false);
         let seen = cluster.answers(&device, PINGREQ).await;
         assert!(seen.ends_with(&[b"old", PINGRESP, PINGRESP].concat()), "{seen:?}");
+    });
+}
+
+#[test]
+fn retained_messages_are_loaded_once_unless_they_change_or_are_purged() {
+    const SUBSCRIBE_ALL: &[u8] = b"\x82\x06\0\x01\0\x01#\0";
+    let retain = |topic: u8, text: &str| format!("\x33\x0a\0\x03{topic:03}\0\x01{text}");
+    with_cluster(async move |cluster| {
+        let home = cluster.retain(3).await;
+        let publish = async |topics: std::ops::Range<u8>, text: &str| {
+            let device = cluster.device(home, 0).await;
+            for topic in topics {
+                assert_eq!(cluster.answers(&device, retain(topic, text).as_bytes()).await, PUBACK);
+            }
+        };
+        // The old and new messages that a subscriber gets, and whether most of them were loaded.
+        let subscribe = async || {
+            let device = cluster.device((home + 1) % 3, 0).await;
+            let before = cluster.routed_to(home).await;
+            let seen = cluster.answers(&device, SUBSCRIBE_ALL).await;
+            let count = |text: &[u8]| seen.windows(3).filter(|it| *it == text).count();
+            (count(b"old"), count(b"new"), cluster.routed_to(home).await - before > 80)
+        };
+        publish(1..100, "old").await;
+        assert_eq!([subscribe().await, subscribe().await], [(100, 0, true), (100, 0, false)]);
+        publish(99..101, "new").await;
+        assert_eq!(subscribe().await, (99, 2, false));
+        let purge = "$JS.API.STREAM.PURGE.$MQTT_rmsgs";
+        cluster.ask(purge, json!({"filter": "$MQTT.rmsgs.050"})).await;
+        assert_eq!([subscribe().await, subscribe().await], [(98, 2, true), (98, 2, false)]);
+        cluster.ask(purge, json!({})).await;
+        assert_eq!(subscribe().await, (0, 0, true));
     });
 }

@@ -26,6 +26,13 @@ pub const SHAPES: &[Shape] = &[
         .with(Feature::LeafNodes),
     shape("mqtt-retained", 20_000, "# retained messages stored, and sent to subscribers", retained)
         .with(Feature::Mqtt),
+    shape(
+        "mqtt-retained-all",
+        10_000,
+        "# retained messages, each sent to 20 subscribers",
+        retained_all,
+    )
+    .with(Feature::Mqtt),
 ];
 
 /// A user of each account but the first, which is that of the run itself.
@@ -81,27 +88,36 @@ fn leaf_nodes(run: &mut Run) -> Result<Sample> {
 }
 
 fn retained(run: &mut Run) -> Result<Sample> {
-    const TOPICS: u64 = 100;
-    let (target, homes) = (run.server.far.clone(), run.size / TOPICS);
+    send_retained(run, 100, 1)
+}
+
+fn retained_all(run: &mut Run) -> Result<Sample> {
+    send_retained(run, run.size, 20)
+}
+
+/// Retains `topics` messages for each home, and has its `subscribers` read them all.
+fn send_retained(run: &mut Run, topics: u64, subscribers: u64) -> Result<Sample> {
+    let (target, homes) = (run.server.far.clone(), run.size / topics);
     let packet = |home: u64, topic: u64| {
-        let mut packet = Version::V3.publish(&format!("home/{home}/{topic:02}"), 0);
+        let mut packet = Version::V3.publish(&format!("home/{home}/{topic:07}"), 0);
         packet[0] |= 1; // RETAIN
         packet
     };
-    let packets = |home| (0..TOPICS).flat_map(|topic| packet(home, topic)).collect::<Vec<u8>>();
+    let packets = |home| (0..topics).flat_map(|topic| packet(home, topic)).collect::<Vec<u8>>();
     let mut publisher = Version::V3.connect(&target, "publisher", true)?;
-    run.measure(run.size, |run| {
+    run.measure(run.size * subscribers, |run| {
         for home in 0..homes {
             publisher.send(&packets(home))?;
             exchange(&mut publisher, &Version::V3.publish("sent", 1), &[PUBACK, 2, 0, 1])?;
         }
         run.await_messages("$MQTT_rmsgs", run.size)?;
-        (0..homes).try_for_each(|home| {
-            let mut conn = Version::V3.connect(&target, &format!("home{home}"), true)?;
+        (0..homes * subscribers).try_for_each(|client| {
+            let home = client % homes;
+            let mut conn = Version::V3.connect(&target, &format!("client{client}"), true)?;
             Version::V3.subscribe(&mut conn, &[format!("home/{home}/+")], 0)?;
             let due = packets(home);
             let got = read(&mut conn, due.len())?;
-            let mut got: Vec<&[u8]> = got.chunks(due.len() / TOPICS as usize).collect();
+            let mut got: Vec<&[u8]> = got.chunks(due.len() / topics as usize).collect();
             got.sort_unstable();
             same("all retained messages came", got.concat() == due, true)
         })

@@ -217,6 +217,14 @@ pub(super) struct Message {
     pub(super) data: Vec<u8>,
 }
 
+/// What `STREAM.INFO` says of a stream's content.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct StreamState {
+    pub(super) messages: u64,
+    pub(super) last_seq: u64,
+}
+
 fn base64<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
     let text = String::deserialize(from)?;
     BASE64.decode(text.as_bytes()).map_err(serde::de::Error::custom)
@@ -652,20 +660,14 @@ impl Api {
             .ok_or_else(|| ApiError::Refused { code: ApiError::NO_MESSAGE, description: none() })
     }
 
-    /// The last sequence of a stream.
-    pub(super) async fn last_seq(&self, stream: &str) -> Result<u64, ApiError> {
+    pub(super) async fn state(&self, stream: &str) -> Result<StreamState, ApiError> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct Info {
-            state: State,
-        }
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct State {
-            last_seq: u64,
+            state: StreamState,
         }
         let info: Info = self.request(kind::STREAM_INFO, "STREAM.INFO", &[stream], &()).await?;
-        Ok(info.state.last_seq)
+        Ok(info.state)
     }
 
     /// Deletes a message if it is there.

@@ -4,8 +4,9 @@
 //! before anything is loaded.
 
 use crate::auth::permissions::Checker;
+use crate::base::Mono;
 use crate::conn::client::Client;
-use crate::conn::mqtt::api::ApiError;
+use crate::conn::mqtt::api::{ApiError, Message};
 use crate::conn::mqtt::delivery::writer::Outgoing;
 use crate::conn::mqtt::extras::Extras;
 use crate::conn::mqtt::retained::{Entry, Retained};
@@ -23,6 +24,8 @@ use std::sync::Arc;
 const FRAMING: usize = 256;
 /// No further message is requested while this many bytes are being loaded.
 const LOADING_MAX: usize = 1024 * 1024;
+/// Fewer messages are not cached: checking the cache costs about as much as loading them.
+const CACHED_MIN: usize = 8;
 
 /// A retained message that is loaded.
 pub(super) struct Loaded {
@@ -35,6 +38,14 @@ pub(super) struct Loaded {
 }
 
 impl Loaded {
+    fn decode(subject: &Arc<[u8]>, message: &Message) -> Option<Self> {
+        let topic = topic::from_subject(subject)?;
+        let retained = Retained::read(&message.hdrs, &message.data)?;
+        let (qos, payload, extras) =
+            (retained.qos(), retained.payload.into_owned(), retained.extras);
+        Some(Self { subject: subject.clone(), seq: message.seq, topic, qos, payload, extras })
+    }
+
     /// The message for a subscription.
     pub(super) fn outgoing(&self, terms: Terms) -> Outgoing<'_> {
         let (topic, payload, extras) =
@@ -60,6 +71,7 @@ struct Found {
     seq: u64,
     size: usize,
     copies: usize,
+    cached: Option<Arc<Message>>,
     message: Option<Loaded>,
 }
 
@@ -97,6 +109,7 @@ impl Matches {
             self.lists.push_back(positions);
             return Ok(());
         }
+        let now = sessions.api.hub.env.clock().now();
         let flow = sessions.retained.find(pattern, |subject, entry| {
             if is_denied(permissions, subject)
                 || topic::is_reserved(subject)
@@ -104,7 +117,7 @@ impl Matches {
             {
                 return ControlFlow::Continue(());
             }
-            let at = self.position(subject, entry);
+            let at = self.position(subject, entry, now);
             positions.push(at);
             self.found[at].copies += 1;
             match self.charge(FRAMING + subject.len() + self.found[at].size) {
@@ -120,7 +133,7 @@ impl Matches {
         Ok(())
     }
 
-    fn position(&mut self, subject: &[u8], entry: &Entry) -> usize {
+    fn position(&mut self, subject: &[u8], entry: &Entry, now: Mono) -> usize {
         if let Some(at) = self.by_subject.get(subject) {
             return *at;
         }
@@ -131,6 +144,7 @@ impl Matches {
             seq: entry.seq,
             size: entry.size,
             copies: 0,
+            cached: entry.cached(now),
             message: None,
         });
         at
@@ -148,18 +162,22 @@ impl Matches {
         client: &Client,
         pace: &mut Pace,
     ) -> Result<(), TooMuch> {
-        let mut from = 0;
-        while from < self.found.len() && client.endpoint.closing().is_none() {
+        self.use_cache(sessions, pace).await;
+        let caches = self.found.len() >= CACHED_MIN;
+        let mut missing: VecDeque<usize> = (0..self.found.len()).collect();
+        missing.retain(|at| self.found[*at].message.is_none());
+        while !missing.is_empty() && client.endpoint.closing().is_none() {
             let (mut loading, mut bytes) = (Vec::new(), 0);
-            for found in self.found[from..].iter().take(AT_ONCE) {
-                loading.push(load(sessions, &found.subject, found.seq, client));
+            for found in missing.iter().map(|at| &self.found[*at]).take(AT_ONCE) {
+                loading.push(load(sessions, &found.subject, found.seq, client, caches));
                 bytes += found.size;
                 // With a wildcard in the subject, the answer may be any other message.
                 if bytes >= LOADING_MAX || has_wildcard(&found.subject) {
                     break;
                 }
             }
-            for message in all(loading).await {
+            let loaded = all(loading).await;
+            for (at, message) in missing.drain(..loaded.len()).zip(loaded) {
                 let message = match message {
                     Ok(message) => message,
                     Err(problem) => {
@@ -168,15 +186,28 @@ impl Matches {
                     }
                 };
                 // The message may have been replaced by a larger one.
-                let Found { size, copies, .. } = self.found[from];
+                let Found { size, copies, .. } = self.found[at];
                 let more = message.as_ref().map_or(0, |one| one.size().saturating_sub(size));
                 self.charge(more.saturating_mul(copies))?;
-                self.found[from].message = message;
-                from += 1;
+                self.found[at].message = message;
             }
             pace.keep().await;
         }
         Ok(())
+    }
+
+    async fn use_cache(&mut self, sessions: &Sessions, pace: &mut Pace) {
+        let cached = self.found.iter().filter(|found| found.cached.is_some()).count();
+        if cached < CACHED_MIN || !sessions.retained.agrees_with_stream(&sessions.api).await {
+            return;
+        }
+        for batch in self.found.chunks_mut(AT_ONCE) {
+            for found in batch {
+                found.message =
+                    found.cached.take().and_then(|it| Loaded::decode(&found.subject, &it));
+            }
+            pace.keep().await;
+        }
     }
 
     /// The positions of the next pattern's messages, in the order of [`Self::find`].
@@ -204,8 +235,11 @@ pub(super) async fn load(
     of: &Arc<[u8]>,
     seq: u64,
     client: &Client,
+    caches: bool,
 ) -> Result<Option<Loaded>, ApiError> {
-    let Some(topic) = topic::from_subject(of) else { return Ok(None) };
+    if topic::from_subject(of).is_none() {
+        return Ok(None);
+    }
     let subject = String::from_utf8_lossy(of);
     let message = match sessions.retained.load(&sessions.api, of, seq).await {
         Ok(Some(message)) => message,
@@ -216,10 +250,12 @@ pub(super) async fn load(
             return if e.is_temporary() { Err(e) } else { Ok(None) };
         }
     };
-    let Some(retained) = Retained::read(&message.hdrs, &message.data) else {
+    let Some(loaded) = Loaded::decode(of, &message) else {
         client.log_warn(&format!("failed to decode retained message for subject {subject:?}"));
         return Ok(None);
     };
-    let (qos, payload, extras) = (retained.qos(), retained.payload.into_owned(), retained.extras);
-    Ok(Some(Loaded { subject: of.clone(), seq: message.seq, topic, qos, payload, extras }))
+    if caches {
+        sessions.retained.keep_copy(&sessions.api, of, message, loaded.size());
+    }
+    Ok(Some(loaded))
 }

@@ -148,7 +148,7 @@ impl Connection {
             else {
                 continue;
             };
-            let loaded = matches::load(sessions, &subject, seq, client).await;
+            let loaded = matches::load(sessions, &subject, seq, client, false).await;
             if let Some(loaded) = loaded.ok().flatten().filter(|loaded| loaded.seq == seq) {
                 let mut state = session.lock();
                 if state.is_held_by(&self.client) {

@@ -2,12 +2,13 @@
 //!
 //! A consumer delivers the stream. In a cluster that consumer can end with another server or lose
 //! deliveries, so a SUBSCRIBE first fetches what the index lacks. If that is much, a new consumer
-//! takes over. The messages themselves are loaded when a client subscribes.
+//! takes over. The messages themselves are loaded when a client subscribes, and then cached.
 
 use super::backlog::Backlog;
 use super::position::Position;
 use super::subjects::{Entry, Subjects};
 use super::{Retained, is_storable};
+use crate::base::cache::Cached;
 use crate::base::limits::MQTT_INDEX_SLACK;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
@@ -46,7 +47,7 @@ impl Index {
         Self {
             inbox: format!("{DELIVER}{}", api.unique()),
             position: Mutex::new(Rank::Session, position),
-            subjects: Mutex::new(Rank::Leaf, Subjects::new()),
+            subjects: Mutex::new(Rank::Retained, Subjects::new()),
             backlog: Backlog::new(),
             complete: watch::Sender::new(false),
             marker_added: Notify::new(),
@@ -199,7 +200,7 @@ impl Index {
             let left_ms =
                 |at: u64| at.saturating_sub(wall_ms(&api.hub)).min(u64::from(u32::MAX) * 1000);
             let life = message.extras.expires_ms.map(left_ms).map(Duration::from_millis);
-            (Some(Entry { seq, size, source }), life)
+            (Some(Entry { seq, size, source, copy: Cached::default() }), life)
         };
         let removal = life.map(|life| (seq, api.hub.env.clock().now().after(life)));
         self.subjects.lock().set(subject, entry, removal);
@@ -248,6 +249,24 @@ impl Index {
             sources.extend(entry.source.clone().map(|source| (subject.to_vec(), source)));
         });
         sources
+    }
+
+    /// Caches a message that [`Index::load`] has returned. `size` is as in [`Entry`].
+    pub(crate) fn keep_copy(&self, api: &Api, subject: &[u8], message: Message, size: usize) {
+        let env = &api.hub.env;
+        self.subjects.lock().keep_copy(
+            subject,
+            (message, size),
+            env.clock().now(),
+            &env.cache().data,
+        );
+    }
+
+    /// Whether the stream has as many messages as the index. If not, it may have been purged.
+    pub(crate) async fn agrees_with_stream(&self, api: &Api) -> bool {
+        let indexed = self.position.lock().indexed;
+        let count = self.subjects.lock().entries().len() as u64;
+        api.state(RETAINED.0).await.is_ok_and(|it| it.messages == count && it.last_seq >= indexed)
     }
 
     /// Loads the last message of a subject, which was `seq` in the index.

@@ -1,12 +1,17 @@
 //! The content of the index, and its size.
 
 use crate::base::Mono;
+use crate::base::cache::{Budget, Cached};
+use crate::conn::mqtt::api::Message;
 use crate::ds::subject_tree::SubjectTree;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Bytes that an entry or a removal counts besides its subject. A stored message takes more.
 const OVERHEAD: usize = 64;
+/// A copy is used for this long, as upstream's is. Nothing tells the index of a purge.
+const COPY_LIFE: Duration = Duration::from_secs(120);
 
 /// What the index knows about a retained message.
 #[derive(Debug)]
@@ -16,6 +21,15 @@ pub(crate) struct Entry {
     pub(crate) size: usize,
     /// The user who published it on this server.
     pub(super) source: Option<Arc<str>>,
+    /// The message, and when it was loaded.
+    pub(super) copy: Cached<(Arc<Message>, Mono)>,
+}
+
+impl Entry {
+    /// The message, if it was loaded lately.
+    pub(in crate::conn::mqtt) fn cached(&self, now: Mono) -> Option<Arc<Message>> {
+        self.copy.with(|(message, at)| (now.since(*at) < COPY_LIFE).then(|| message.clone()))?
+    }
 }
 
 #[derive(Debug)]
@@ -66,6 +80,23 @@ impl Subjects {
     pub(super) fn remove(&mut self, subject: &[u8], seq: u64) {
         if self.entries.get(subject).is_some_and(|entry| entry.seq == seq) {
             self.set(subject, None, None);
+        }
+    }
+
+    /// Caches a subject's message, unless the index has another one.
+    pub(super) fn keep_copy(
+        &mut self,
+        subject: &[u8],
+        (message, size): (Message, usize),
+        now: Mono,
+        budget: &Budget,
+    ) {
+        // Clients are charged the size in the index, and a mapping can forge a larger answer.
+        let is_indexed = |entry: &&mut Entry| entry.seq == message.seq && entry.size >= size;
+        if let Some(entry) = self.entries.get_mut(subject).filter(is_indexed) {
+            let Message { subject, hdrs, data, .. } = &message;
+            let bytes = size_of::<Message>() + subject.len() + hdrs.len() + data.len();
+            entry.copy.put(budget, (Arc::new(message), now), bytes);
         }
     }
 

@@ -142,7 +142,11 @@ impl Sessions {
     async fn check(&self, server: &str) {
         let is_last_chance =
             self.watch.servers.lock().get(server).is_some_and(|one| one.missed >= MISSED_MAX - 1);
-        let end = if is_last_chance { self.api.last_seq(SESSIONS.0).await.unwrap_or(0) } else { 0 };
+        let end = if is_last_chance {
+            self.api.state(SESSIONS.0).await.map_or(0, |it| it.last_seq)
+        } else {
+            0
+        };
         let answers = self.api.ping(server).await;
         let taken = {
             let mut servers = self.watch.servers.lock();
