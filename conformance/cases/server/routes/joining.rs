@@ -124,8 +124,16 @@ async fn certificates_of_known_servers(cx: Cx) {
             true => formed(&servers).await,
             false => {
                 servers[0].log_line("authentication error").await;
-                never(Duration::from_millis(500), async || !remotes(&servers[0]).await.is_empty())
-                    .await;
+                // A server lists its own attempt until the refusal arrives.
+                let has_accepted = async || {
+                    let routez = servers[0].json("/routez").await;
+                    routez["routes"]
+                        .as_array()
+                        .into_iter()
+                        .flatten()
+                        .any(|it| it["port"] != ports[1])
+                };
+                never(Duration::from_millis(500), has_accepted).await;
             }
         }
     }

@@ -87,12 +87,14 @@ async fn slow_readers_get_everything(cx: Cx) {
                 .collect();
             format!("{}\r\n{payload}\r\n", payload.len())
         };
-        for i in 0..800 {
-            publisher.send(format!("PUB foo {}", message(i))).await;
+        // Made beforehand, so that the reader pauses for less than the server's write deadline.
+        let messages: Vec<String> = (0..800).map(message).collect();
+        for message in &messages {
+            publisher.send(format!("PUB foo {message}")).await;
         }
         publisher.flush().await;
-        for i in 0..800 {
-            c.expect(&format!("MSG foo 1 {}", message(i))).await;
+        for message in &messages {
+            c.expect(&format!("MSG foo 1 {message}")).await;
         }
     }
 }
