@@ -170,3 +170,17 @@ fn a_leader_whose_clock_was_ahead_delays_no_redelivery() {
         assert!(again.contains("$JS.ACK.S.C.2.2."), "the NAK holds the first one back: {again}");
     });
 }
+
+#[test]
+fn the_successors_of_a_leader_vary() {
+    with_cluster(async |cluster| {
+        let mut at = leader(&cluster.create(3).await);
+        let mut hand_overs = std::collections::BTreeSet::new();
+        for _ in 0..16 {
+            cluster.ask("$JS.API.STREAM.LEADER.STEPDOWN.S", json!({})).await;
+            let next = leader(&cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await);
+            hand_overs.insert((std::mem::replace(&mut at, next), next));
+        }
+        assert!(hand_overs.len() > 3, "{hand_overs:?}");
+    });
+}

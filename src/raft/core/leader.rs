@@ -195,15 +195,15 @@ impl Core {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
+        // Chance decides among equals, or all groups of a server would go to the same successor.
+        let mut peers = self.members.peers().to_vec();
+        peers.retain(|peer| *peer != self.id);
+        let turn = self.rng.below(peers.len() as u64) as usize;
+        peers.rotate_left(turn);
         let heard = |peer: &PeerId| self.contacts.get(peer).and_then(|contact| contact.heard);
-        let healthy = |peer: &PeerId| {
-            *peer != self.id && heard(peer).is_some_and(|at| now.since(at) < HEALTHY)
-        };
-        let successor = self
-            .members
-            .peers()
-            .iter()
-            .copied()
+        let healthy = |peer: &PeerId| heard(peer).is_some_and(|at| now.since(at) < HEALTHY);
+        let successor = peers
+            .into_iter()
             .filter(|peer| healthy(peer) && reachable(*peer))
             .max_by_key(|peer| (Some(*peer) == preferred, self.contacts[peer].index));
         if let Some(successor) = successor {
