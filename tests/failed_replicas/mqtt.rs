@@ -100,6 +100,9 @@ fn retained_messages_are_loaded_once_unless_they_change_or_are_purged() {
         let purge = "$JS.API.STREAM.PURGE.$MQTT_rmsgs";
         cluster.ask(purge, json!({"filter": "$MQTT.rmsgs.050"})).await;
         assert_eq!([subscribe().await, subscribe().await], [(98, 2, true), (98, 2, false)]);
+        let clear = b"\x33\x05\0\x01t\0\x01";
+        assert_eq!(cluster.answers(&cluster.device(home, 0).await, clear).await, PUBACK);
+        assert_eq!(subscribe().await, (97, 2, false));
         cluster.ask(purge, json!({})).await;
         assert_eq!(subscribe().await, (0, 0, true));
     });

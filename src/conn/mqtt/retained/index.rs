@@ -262,11 +262,12 @@ impl Index {
         );
     }
 
-    /// Whether the stream has as many messages as the index. If not, it may have been purged.
+    /// Whether the stream has at least as many messages as the index: it also holds delete markers.
+    /// If not, it may have been purged.
     pub(crate) async fn agrees_with_stream(&self, api: &Api) -> bool {
         let indexed = self.position.lock().indexed;
         let count = self.subjects.lock().entries().len() as u64;
-        api.state(RETAINED.0).await.is_ok_and(|it| it.messages == count && it.last_seq >= indexed)
+        api.state(RETAINED.0).await.is_ok_and(|it| it.messages >= count && it.last_seq >= indexed)
     }
 
     /// Loads the last message of a subject, which was `seq` in the index.
