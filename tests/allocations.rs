@@ -127,5 +127,7 @@ fn statistics_copy_no_subscriptions_of_a_leaf_node() {
 #[test]
 fn statistics_copy_no_subscriptions_of_a_gateway() {
     let other = "gateway { name: B, port: 7222, gateways: [{ name: A, url: nats://a:7222 }] }";
-    copies_no_subscriptions(["gateway { name: A, port: 7222 }", other], "/varz");
+    for page in ["/varz", "/gatewayz?accs=1"] {
+        copies_no_subscriptions(["gateway { name: A, port: 7222 }", other], page);
+    }
 }

@@ -89,7 +89,7 @@ struct Shown<'a> {
 
 impl Shown<'_> {
     fn remote(&self, gateway: &Arc<Gateway>) -> Option<(String, Remote)> {
-        let s = gateway.snapshot()?;
+        let s = gateway.snapshot(self.accounts && (self.subs || self.detail))?;
         if !self.cluster.is_empty() && s.cluster != self.cluster {
             return None;
         }
@@ -112,8 +112,8 @@ impl Shown<'_> {
             interest_mode: of.mode.as_str(),
             no_interest_count: of.refused,
             interest_only_threshold: NO_INTEREST_MAX,
-            num_subs: subs.len(),
-            num_queue_subs: subs.iter().filter(|sub| !sub.queue().is_empty()).count(),
+            num_subs: of.num_subs,
+            num_queue_subs: of.num_groups,
             subscriptions_list: match self.subs {
                 true => subs.iter().map(|sub| subject(sub)).collect(),
                 false => Vec::new(),
@@ -149,7 +149,7 @@ impl Connection {
             out_msgs: s.activity.out_msgs,
             in_bytes: s.activity.in_bytes,
             out_bytes: s.activity.out_bytes,
-            subscriptions: s.accounts.values().map(|account| account.subs.len()).sum(),
+            subscriptions: s.accounts.values().map(|account| account.num_subs).sum(),
             name: s.remote.server_id.clone(),
             tls_version: tls.version,
             tls_cipher_suite: tls.cipher_suite,

@@ -5,7 +5,6 @@ use super::interest::InterestMode;
 use crate::broker::Subscription;
 use crate::conn::peer::{Activity, Link};
 use crate::wire::server_info::ServerInfo;
-use crate::wire::subject::is_gateway_reply;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,6 +27,9 @@ pub struct GatewaySnapshot {
 pub struct AccountInterest {
     pub mode: InterestMode,
     pub refused: usize,
+    pub num_subs: usize,
+    pub num_groups: usize,
+    /// Empty unless they were asked for.
     pub subs: Vec<Arc<Subscription>>,
 }
 
@@ -39,7 +41,7 @@ impl Gateway {
     }
 
     /// The current state; `None` before the peer's INFO.
-    pub fn snapshot(&self) -> Option<GatewaySnapshot> {
+    pub fn snapshot(&self, with_subs: bool) -> Option<GatewaySnapshot> {
         let remote = self.ctl().info.clone()?;
         let activity = self.activity();
         Some(GatewaySnapshot {
@@ -49,12 +51,12 @@ impl Gateway {
             is_configured: self.target.as_ref().is_some_and(|target| !target.remote.implicit),
             activity,
             tls: self.endpoint.out.tls().map(|tls| tls.info()),
-            accounts: self.interest(),
+            accounts: self.interest(with_subs),
         })
     }
 
     /// The receiving cluster's interest, by account.
-    fn interest(&self) -> BTreeMap<String, AccountInterest> {
+    fn interest(&self, with_subs: bool) -> BTreeMap<String, AccountInterest> {
         if self.target.is_none() {
             let told = AccountInterest { mode: InterestMode::InterestOnly, ..Default::default() };
             let accounts = self.ctx.accounts.all();
@@ -65,14 +67,14 @@ impl Gateway {
             let of = |of: &super::interest::OfAccount| AccountInterest {
                 mode: of.mode,
                 refused: of.refused.len(),
-                subs: Vec::new(),
+                ..Default::default()
             };
             wants.accounts.iter().map(|(name, one)| (name.clone(), of(one))).collect()
         };
-        for (name, mut subs) in self.subs.by_name() {
-            subs.retain(|sub| !sub.is_guess() && !is_gateway_reply(sub.subject()));
-            if !subs.is_empty() {
-                accounts.entry(name).or_default().subs.append(&mut subs);
+        for (name, announced, subs) in self.subs.by_name(with_subs) {
+            if announced.subs > 0 {
+                let of = accounts.entry(name).or_default();
+                (of.num_subs, of.num_groups, of.subs) = (announced.subs, announced.groups, subs);
             }
         }
         accounts

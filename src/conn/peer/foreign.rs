@@ -5,6 +5,7 @@ use crate::broker::account::Accounts;
 use crate::broker::hash::{Place, Seed, Table};
 use crate::broker::sublist::{Change, InvalidSubject};
 use crate::broker::{Account, Subscription};
+use crate::wire::subject::is_gateway_reply;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +34,34 @@ struct OfAccount {
     /// `None` while this server lacks the account. The subscriptions are in no sublist then.
     account: Option<Arc<Account>>,
     subs: Table<Arc<Subscription>>,
+    announced: Announced,
+}
+
+/// How many subscriptions clients of the peer have, and how many of these are queue groups.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::conn) struct Announced {
+    pub(in crate::conn) subs: usize,
+    pub(in crate::conn) groups: usize,
+}
+
+impl Announced {
+    fn includes(sub: &Subscription) -> bool {
+        !sub.is_guess() && !is_gateway_reply(sub.subject())
+    }
+
+    fn add(&mut self, sub: &Subscription) {
+        if Self::includes(sub) {
+            self.subs += 1;
+            self.groups += usize::from(!sub.queue().is_empty());
+        }
+    }
+
+    fn remove(&mut self, sub: &Subscription) {
+        if Self::includes(sub) {
+            self.subs -= 1;
+            self.groups -= usize::from(!sub.queue().is_empty());
+        }
+    }
 }
 
 /// What to change in the account's sublist.
@@ -63,9 +92,12 @@ impl Foreign {
             // Replace the subscription, so that the new weight is announced to leaf nodes. The new
             // one comes first, since messages would be lost while the group has no member.
             Place::Held(held) => {
+                of_account.announced.remove(held);
+                of_account.announced.add(&sub);
                 changes.extend([coming, account.sublist.going(std::mem::replace(held, sub))]);
             }
             Place::Free(free) => {
+                of_account.announced.add(&sub);
                 free.insert(sub);
                 changes.push(coming);
             }
@@ -82,7 +114,10 @@ impl Foreign {
             return Some(sub);
         }
         let hash = self.hash(sub.subject(), sub.queue());
-        of_account.subs.remove(hash, |held| is(held, &sub));
+        if let Some(old) = of_account.subs.remove(hash, |held| is(held, &sub)) {
+            of_account.announced.remove(&old);
+        }
+        of_account.announced.add(&sub);
         of_account.subs.insert(hash, Arc::new(sub));
         None
     }
@@ -103,7 +138,7 @@ impl Foreign {
         is_origin: impl Fn(&[u8]) -> bool,
     ) -> Changes {
         let (mut all, mut changes) = (self.subs.lock(), Changes::new());
-        let Some(OfAccount { account, subs }) = all.by_account.get_mut(account) else {
+        let Some(OfAccount { account, subs, announced }) = all.by_account.get_mut(account) else {
             return changes;
         };
         let same = |held: &Arc<Subscription>| {
@@ -111,6 +146,7 @@ impl Foreign {
         };
         let hash = self.hash(subject, queue);
         while let Some(held) = subs.remove(hash, same) {
+            announced.remove(&held);
             held.close();
             changes.extend(account.as_ref().map(|account| account.sublist.going(held)));
         }
@@ -142,10 +178,11 @@ impl Foreign {
         unwanted: impl Fn(&[u8], &Subscription) -> bool,
     ) -> Removed {
         let mut ended = Vec::new();
-        for (name, OfAccount { account, subs }) in &mut all.by_account {
+        for (name, OfAccount { account, subs, announced }) in &mut all.by_account {
             let gone: Vec<_> = subs.iter().filter(|sub| unwanted(name, sub)).cloned().collect();
             for sub in &gone {
                 subs.remove(self.hash(sub.subject(), sub.queue()), |held| Arc::ptr_eq(held, sub));
+                announced.remove(sub);
                 sub.close();
             }
             subs.shrink();
@@ -158,7 +195,7 @@ impl Foreign {
     pub(in crate::conn) fn has_group(&self, account: &[u8]) -> bool {
         let all = self.subs.lock();
         let of_account = all.by_account.get(account);
-        of_account.is_some_and(|one| one.subs.iter().any(|sub| !sub.queue().is_empty()))
+        of_account.is_some_and(|one| one.announced.groups > 0)
     }
 
     /// The number of subscriptions.
@@ -180,17 +217,23 @@ impl Foreign {
     /// All subscriptions in accounts that this server has.
     pub(in crate::conn) fn all(&self) -> Listed {
         let mut all = Vec::new();
-        for OfAccount { account, subs } in self.subs.lock().by_account.values() {
+        for OfAccount { account, subs, .. } in self.subs.lock().by_account.values() {
             all.extend(subs.iter().filter_map(|sub| Some((account.clone()?, sub.clone()))));
         }
         all
     }
 
-    /// The subscriptions by the names of their accounts, also of those that this server lacks.
-    pub(in crate::conn) fn by_name(&self) -> Vec<(String, Vec<Arc<Subscription>>)> {
+    /// The [`Announced`] subscriptions by the names of their accounts, also of those that this server
+    /// lacks. The lists are empty unless `with_subs`.
+    pub(in crate::conn) fn by_name(
+        &self,
+        with_subs: bool,
+    ) -> Vec<(String, Announced, Vec<Arc<Subscription>>)> {
         let all = self.subs.lock();
         let listed = all.by_account.iter().map(|(name, one)| {
-            (String::from_utf8_lossy(name).into_owned(), one.subs.iter().cloned().collect())
+            let subs = one.subs.iter().filter(|sub| Announced::includes(sub)).cloned();
+            let subs = if with_subs { subs.collect() } else { Vec::new() };
+            (String::from_utf8_lossy(name).into_owned(), one.announced, subs)
         });
         listed.collect()
     }
