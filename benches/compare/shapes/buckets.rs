@@ -79,6 +79,8 @@ fn hot(run: &mut Run, config: Value) -> Result<Sample> {
 fn histories(run: &mut Run) -> Result<Sample> {
     let (keys, count) = (run.size / 10, 300);
     run.begin_filled(bucket(8), keys)?;
+    // A replica that lags at the limit has as many messages as the others, until a new key comes.
+    run.fill(messages(keys..keys + 1, keys + 1))?;
     let mut watcher = run.watcher()?;
     run.measure(count, |run| {
         (0..count).try_for_each(|n| {

@@ -142,6 +142,7 @@ impl FileStore {
     ) -> Result<Option<u64>, StoreError> {
         let mut turn = match filter {
             Filter::Set(set) => NEAR.max(set.len() * SEARCH_COST),
+            Filter::Literal(_) if next.is_some_and(|seq| self.has_postings(seq)) => SEARCH_COST / 2,
             _ => NEAR,
         };
         loop {
@@ -164,6 +165,11 @@ impl FileStore {
                 return Ok(nearest);
             }
         }
+    }
+
+    /// Whether a subject can be searched for in the block of a message without reading all of it.
+    fn has_postings(&self, seq: u64) -> bool {
+        self.blocks.get(self.block_of(seq)).and_then(|block| block.postings.with(|_| ())).is_some()
     }
 
     /// The state of the filter's subject, if the filter is a literal subject with messages.
