@@ -195,14 +195,15 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
         ..head
     };
     for stream in accounts.iter().flat_map(|account| account.streams()) {
-        let (state, consumers) = (stream.state(), stream.client_consumers());
+        let state = stream.state();
         jsz.streams += 1;
-        jsz.consumers += consumers.len();
+        jsz.consumers += stream.num_client_consumers();
         jsz.messages += state.messages;
         jsz.bytes += state.bytes;
         if wanted.raft {
             jsz.streams_leader += usize::from(stream.leads());
-            jsz.consumers_leader += consumers.iter().filter(|consumer| consumer.leads()).count();
+            jsz.consumers_leader +=
+                stream.client_consumers().iter().filter(|it| it.leads()).count();
         }
     }
     let accounts = wanted.select(accounts);

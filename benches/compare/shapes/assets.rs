@@ -24,6 +24,8 @@ pub const SHAPES: &[Shape] = &[
     shape("consumers-make", 2000, "# consumers of a stream made", consumers).large(100_000),
     shape("consumers-slow-disk", 100, "# with syncs of 5 ms", consumers).with(Feature::SlowDisk),
     shape("consumers-churn", 1000, "consumers made, used and deleted beside #", consumer_churn),
+    shape("info-consumers", 2000, "stream and account info beside # consumers", infos)
+        .large(100_000),
     shape("start", 400, "a start with # streams of five consumers", start).large(10_000),
 ];
 
@@ -84,6 +86,18 @@ fn consumers(run: &mut Run) -> Result<Sample> {
     run.measure(run.size, |run| {
         run.add_consumers(run.size, |n| json!({ "filter_subject": key(n) }))?;
         run.await_answer("STREAM.INFO.S", "/state/consumer_count", run.size)
+    })
+}
+
+fn infos(run: &mut Run) -> Result<Sample> {
+    let count = 1000;
+    run.begin(json!({}))?;
+    run.add_consumers(run.size, |_| json!({ "mem_storage": true }))?;
+    run.measure(count, |run| {
+        (0..count).try_for_each(|_| {
+            run.await_answer("STREAM.INFO.S", "/state/consumer_count", run.size)?;
+            run.await_answer("INFO", "/consumers", run.size)
+        })
     })
 }
 

@@ -7,12 +7,10 @@ use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::plan::assignment::{Assigned, consumer_replicas};
-use crate::jetstream::stream::Stream;
 use crate::jetstream::usage::{TIERS, tier_of};
 use crate::model::{StorageType, StreamConfig};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 #[derive(Serialize)]
 struct AccountInfo<'a> {
@@ -39,9 +37,9 @@ struct Tier {
 }
 
 impl Tier {
-    fn add(&mut self, stream: &Used) {
-        let reserved = u64::try_from(stream.config.max_bytes).unwrap_or(0);
-        let sum = match stream.config.storage {
+    fn add(&mut self, stream: &StreamConfig) {
+        let reserved = u64::try_from(stream.max_bytes).unwrap_or(0);
+        let sum = match stream.storage {
             StorageType::File => &mut self.reserved_storage,
             StorageType::Memory => &mut self.reserved_memory,
         };
@@ -85,29 +83,34 @@ struct ApiStats {
     errors: u64,
 }
 
-/// A stream, and what it uses.
-struct Used {
-    config: Arc<StreamConfig>,
-    /// The replicas of each consumer.
-    consumers: Vec<usize>,
-}
-
-/// The account's streams on all servers.
-fn streams(call: &Call<'_>) -> Result<Vec<Used>, ApiError> {
+/// Counts the account's streams and consumers on all servers, in the order of [`TIERS`]. Consumers
+/// are only visited if their tiers are needed.
+fn count(call: &Call<'_>, is_tiered: bool) -> Result<[Tier; TIERS.len()], ApiError> {
+    let mut tiers = <[Tier; TIERS.len()]>::default();
     let Mode::Clustered(cluster) = &call.mode else {
-        let used = |stream: Arc<Stream>| Used {
-            config: stream.config(),
-            consumers: vec![1; stream.num_consumers()],
-        };
-        return Ok(call.account.streams().into_iter().map(used).collect());
+        for stream in call.account.streams() {
+            let config = stream.config();
+            tiers[0].add(&config);
+            tiers[tier_of(&config)].add(&config);
+            tiers[0].consumers += stream.num_consumers();
+        }
+        tiers[1].consumers = tiers[0].consumers;
+        return Ok(tiers);
     };
-    let used = |one: &Assigned| {
-        let config = one.stream.config.clone();
-        let replicas = one.consumers.values().map(|it| consumer_replicas(&it.config, &config));
-        Used { consumers: replicas.collect(), config }
-    };
-    let name = &call.account.account.name;
-    cluster.meta.read_proposed_table(|table| table.of_account(name).map(used).collect())
+    cluster.meta.read_proposed_table(|table| {
+        for Assigned { stream, consumers, .. } in table.of_account(&call.account.account.name) {
+            tiers[0].add(&stream.config);
+            tiers[tier_of(&stream.config)].add(&stream.config);
+            tiers[0].consumers += consumers.len();
+            if is_tiered {
+                for consumer in consumers.values() {
+                    let replicas = consumer_replicas(&consumer.config, &stream.config);
+                    tiers[replicas.min(TIERS.len() - 1)].consumers += 1;
+                }
+            }
+        }
+        tiers
+    })
 }
 
 /// `ACCOUNT.PURGE.<account>`, from the system account. `start` begins or proposes the deletion.
@@ -122,22 +125,16 @@ pub(super) fn purge(name: &str, start: impl FnOnce() -> Result<(), ApiError>) ->
 /// `INFO`: the account's usage and limits.
 pub(super) fn info(call: &Call<'_>) -> Answer {
     let account = call.account;
-    let (mut all, mut tiers) = (Tier::default(), BTreeMap::<String, Tier>::new());
-    for stream in &streams(call)? {
-        all.add(stream);
-        all.consumers += stream.consumers.len();
-        tiers.entry(TIERS[tier_of(&stream.config)].to_owned()).or_default().add(stream);
-        for replicas in &stream.consumers {
-            tiers.entry(format!("R{replicas}")).or_default().consumers += 1;
-        }
-    }
-    for (at, name) in TIERS.into_iter().enumerate() {
-        if let Some(tier) = if at == 0 { Some(&mut all) } else { tiers.get_mut(name) } {
+    let limits = account.limits.load();
+    let mut tiers = BTreeMap::new();
+    for (at, mut tier) in count(call, !limits.tiers.is_empty())?.into_iter().enumerate() {
+        if at == 0 || tier.streams + tier.consumers > 0 {
             tier.memory = account.used(at, StorageType::Memory);
             tier.storage = account.used(at, StorageType::File);
+            tiers.insert(TIERS[at].to_owned(), tier);
         }
     }
-    let limits = account.limits.load();
+    let mut all = tiers.remove(TIERS[0]).unwrap_or_default();
     let (total, errors) = account.all_requests();
     if limits.tiers.is_empty() {
         tiers.clear();

@@ -7,6 +7,7 @@ use crate::jetstream::events::{self, Action};
 use crate::model::{ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::store::file::{consumer_store, layout};
 use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::Arc;
@@ -50,15 +51,58 @@ pub trait StreamConsumer: Any + Debug + Send + Sync {
     fn delete(&self) -> Result<(), ApiError>;
 }
 
+/// The consumers of a stream.
+#[derive(Debug, Default)]
+pub(super) struct Attached {
+    by_name: BTreeMap<Box<str>, Arc<dyn StreamConsumer>>,
+    /// The names of those of mirrors and sources, so that counting the others locks no consumer.
+    direct: BTreeSet<Box<str>>,
+}
+
+impl Attached {
+    pub(super) fn remove(&mut self, name: &str) -> Option<Arc<dyn StreamConsumer>> {
+        self.direct.remove(name);
+        self.by_name.remove(name)
+    }
+
+    pub(super) fn into_values(self) -> impl Iterator<Item = Arc<dyn StreamConsumer>> {
+        self.by_name.into_values()
+    }
+}
+
 impl Stream {
+    /// Number of consumers.
+    pub fn num_consumers(&self) -> usize {
+        self.consumers.lock().by_name.len()
+    }
+
+    /// The same without those of mirrors and sources.
+    pub fn num_client_consumers(&self) -> usize {
+        let attached = self.consumers.lock();
+        attached.by_name.len() - attached.direct.len()
+    }
+
+    /// Returns the consumer that had the name before.
+    fn insert_consumer(
+        &self,
+        consumer: Arc<dyn StreamConsumer>,
+    ) -> Option<Arc<dyn StreamConsumer>> {
+        let (name, is_direct) = (Box::<str>::from(consumer.name()), consumer.is_direct());
+        let mut attached = self.consumers.lock();
+        let replaced = attached.remove(&name);
+        attached.direct.extend(is_direct.then(|| name.clone()));
+        attached.by_name.insert(name, consumer);
+        replaced
+    }
+
     /// The consumer of that name.
     pub fn attached(&self, name: &str) -> Option<Arc<dyn StreamConsumer>> {
-        self.consumers.lock().get(name).cloned()
+        self.consumers.lock().by_name.get(name).cloned()
     }
 
     /// All consumers by name.
     pub fn all_attached(&self) -> Vec<Arc<dyn StreamConsumer>> {
-        self.consumers.lock().values().cloned().collect()
+        self.consumers.lock().by_name.values().cloned().collect()
     }
 
     /// Adds a new consumer, in the place of any other of its name. Blocks.
@@ -75,8 +119,7 @@ impl Stream {
                 self.name
             ));
         }
-        let replaced = self.consumers.lock().insert(name.into(), consumer.clone());
-        if let Some(replaced) = replaced {
+        if let Some(replaced) = self.insert_consumer(consumer.clone()) {
             self.lock().readers.remove(replaced.id());
         }
         if self.forget_unopened(name) {
@@ -93,10 +136,9 @@ impl Stream {
     ) {
         self.keeps_all.store(!unopened.is_empty(), Ordering::Relaxed);
         *self.unopened.lock() = unopened;
-        let found = found
-            .into_iter()
-            .map(|consumer| (consumer.name().into(), consumer as Arc<dyn StreamConsumer>));
-        self.consumers.lock().extend(found);
+        for consumer in found {
+            self.insert_consumer(consumer);
+        }
         retention::enforce(self);
     }
 

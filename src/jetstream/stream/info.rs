@@ -86,8 +86,7 @@ impl Stream {
         let mut state = self.state();
         // Some consumers may be on other servers.
         let everywhere = self.replica().and_then(|replica| replica.consumer_count());
-        let here = || self.all_attached().iter().filter(|one| !one.is_direct()).count() as u64;
-        state.consumer_count = everywhere.unwrap_or_else(here);
+        state.consumer_count = everywhere.unwrap_or_else(|| self.num_client_consumers() as u64);
         let mut config = StreamConfig::clone(&self.config());
         if let Some(replica) = self.replica() {
             // Report the requested retention, even while a migration delays the change.

@@ -59,12 +59,12 @@ use crate::jetstream::group::Group;
 use crate::model::{StreamConfig, StreamState, Time, short_hash};
 use crate::store::commit::CommitHandle;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use consumers::Attached;
 use ingest::{Inbox, IngestState, Syncer};
 use readers::Readers;
 use removals::Removals;
 use replica::Replica;
 use sourcing::Sourcing;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -91,7 +91,7 @@ pub struct Stream {
     pub created: Time,
     config: ArcSwap<StreamConfig>,
     state: Mutex<State>,
-    consumers: Mutex<BTreeMap<Box<str>, Arc<dyn StreamConsumer>>>,
+    consumers: Mutex<Attached>,
     /// Keep all messages, because a consumer could not be opened and may still need them.
     keeps_all: AtomicBool,
     /// The names of the consumers on disk that could not be opened.
@@ -146,7 +146,7 @@ impl Stream {
             counted: AtomicU64::new(0),
             config: ArcSwap::new(config),
             state: Mutex::new(Rank::Stream, state),
-            consumers: Mutex::new(Rank::Consumers, BTreeMap::new()),
+            consumers: Mutex::new(Rank::Consumers, Attached::default()),
             keeps_all: AtomicBool::new(false),
             write_error: OnceLock::new(),
             aborted_consumer: OnceLock::new(),
@@ -299,11 +299,6 @@ impl Stream {
         let mut state = self.lock();
         state.ingest.close();
         state.store.delete().map_err(errors::stream_delete)
-    }
-
-    /// Number of consumers.
-    pub fn num_consumers(&self) -> usize {
-        self.consumers.lock().len()
     }
 
     /// Removes a consumer. Blocks.
