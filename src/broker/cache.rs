@@ -3,7 +3,8 @@
 //! One look-up tells who gets a message, whether the publisher may send it and whether its subject
 //! is valid. An entry stays valid until the generation of its account's subscriptions changes. The
 //! cache stores a subject at its second miss, so that subjects used once do not evict those that
-//! repeat. Stale entries keep dead subscriptions alive, so finding one triggers a sweep.
+//! repeat. Stale entries keep dead subscriptions alive, so finding one triggers a sweep. A large
+//! entry is renewed if its subject still matches the same subscriptions.
 
 use super::account::{Account, Mapped};
 use super::family::Family;
@@ -12,10 +13,11 @@ use super::kind::Kind;
 use super::links::ExportId;
 use super::matched::{Builder, Matched, Verdict};
 use crate::auth::permissions::Checker;
+use crate::base::Rng;
 use crate::base::limits::{
     CACHED_SUBJECT_MAX, CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS, MAX_TRANSFORMED_SUBJECT,
 };
-use crate::base::{Rng, long_step};
+use crate::ds::overlap::Relation;
 use crate::wire::line::Arg;
 use crate::wire::subject;
 use std::rc::Rc;
@@ -85,6 +87,8 @@ impl Scope<'_> {
 const SWEEP: usize = 256;
 /// Results that hold more subscriptions than this are not kept outside the slots.
 const ROOM_MAX: usize = 64;
+/// Larger results are worth checking before they are built again.
+const RENEWED_MIN: usize = 16;
 /// What matching a subject costs besides its subscriptions, counted in deliveries.
 const MATCH_EFFORT: usize = 16;
 
@@ -112,6 +116,7 @@ pub(super) struct Cache {
 struct Slot {
     hash: u64,
     generation: u64,
+    epoch: u64,
     /// Weak, but it keeps the address from being reused by an account of another server on this
     /// thread.
     account: Weak<Account>,
@@ -121,7 +126,22 @@ struct Slot {
 }
 
 impl Slot {
-    /// Whether no look-up can find this entry again.
+    #[inline(always)]
+    fn is_for(&self, scope: &Scope<'_>, hash: u64, subject: &[u8]) -> bool {
+        self.hash == hash
+            && std::ptr::eq(self.account.as_ptr(), Arc::as_ptr(scope.account))
+            && self.permissions == scope.permissions_id()
+            && *self.subject == *subject
+    }
+
+    /// Whether the result has outlasted the changes of the account's subscriptions.
+    fn still_holds(&self, scope: &Scope<'_>, epoch: u64) -> bool {
+        let subject = self.result.delivered_as(split_key(scope, &self.subject).0);
+        let basis = self.result.basis.as_ref().filter(|_| self.epoch == epoch);
+        basis.is_some_and(|basis| scope.account.sublist.still_matches(subject, basis))
+    }
+
+    /// Whether the account has changed since the entry was made or renewed.
     fn is_stale(&self, scope: &Scope<'_>) -> bool {
         if std::ptr::eq(self.account.as_ptr(), Arc::as_ptr(scope.account)) {
             return self.generation != scope.account.sublist.generation();
@@ -153,11 +173,8 @@ impl Cache {
         let hash = scope.seed.hash(subject);
         self.lookups += 1;
         if let Some(slot) = &self.slots[hash as usize & (MATCH_CACHE_SLOTS - 1)]
-            && slot.hash == hash
+            && slot.is_for(scope, hash, subject)
             && slot.generation == scope.account.sublist.generation()
-            && std::ptr::eq(slot.account.as_ptr(), Arc::as_ptr(scope.account))
-            && slot.permissions == scope.permissions_id()
-            && *slot.subject == *subject
         {
             self.hits += 1;
             return slot.result.clone();
@@ -178,12 +195,26 @@ impl Cache {
         // wrong.
         let generation = scope.account.sublist.generation();
         let at = hash as usize & (MATCH_CACHE_SLOTS - 1);
+        let (epoch, mut basis) = (scope.account.sublist.epoch(), None);
+        if let Some(slot) = &mut self.slots[at]
+            && slot.is_for(scope, hash, subject)
+            && slot.result.memory() > RENEWED_MIN
+        {
+            if slot.still_holds(scope, epoch) {
+                slot.generation = generation;
+                self.effort += MATCH_EFFORT + slot.result.memory() / 16;
+                return slot.result.clone();
+            }
+            // Only entries that have gone stale once pay for a basis.
+            basis = Some(Vec::new());
+        }
         if self.is_stale(at, scope) {
             self.evict(at);
             self.sweep(scope);
         }
         let mut result = self.pool.pop().unwrap_or_default();
         let matched = Rc::get_mut(&mut result).expect("the pool has unused results only");
+        matched.basis = basis;
         fill(scope, subject, matched);
         self.effort += MATCH_EFFORT + matched.memory();
         if repeats || scope.uncached || matched.memory() > ROOM_MAX {
@@ -197,6 +228,7 @@ impl Cache {
             let slot = Slot {
                 hash,
                 generation,
+                epoch,
                 account: Arc::downgrade(scope.account),
                 permissions: scope.permissions_id(),
                 subject: subject.into(),
@@ -353,9 +385,9 @@ pub(super) fn fill_for(
         && let Some(importers) = scope.account.links.importers()
     {
         free_tail = 0;
-        long_step::count(importers.len() / 16);
-        for importer in importers.iter() {
-            if let Some(as_subject) = importer.subjects.seen(subject)
+        for importer in importers.candidates(Relation::Covers, subject) {
+            if importer.may_be_wanted()
+                && let Some(as_subject) = importer.subjects.seen(subject)
                 && let Some(account) = importer.account.upgrade()
                 && is_deliverable(&as_subject)
                 && !subject::is_gateway_reply(&as_subject)
@@ -369,6 +401,8 @@ pub(super) fn fill_for(
     }
     let guessed = builder.guessed;
     builder.finish();
+    // What a gateway may want is not among the subscriptions.
+    matched.basis.take_if(|_| guessed);
     // A family must share its first token, which identifies gateway replies. It cannot have queue
     // groups, because picking a member depends on the subject.
     let is_plain =
@@ -427,21 +461,24 @@ mod tests {
         (Cache::new(), accounts, seed)
     }
 
-    #[test]
-    fn results_are_kept_as_far_as_there_is_room() {
-        const EACH: usize = 1000;
-        let (mut cache, accounts, seed) = crowded(EACH);
-        let account = accounts.global();
-        let scope = Scope {
+    fn client_of(accounts: &Accounts, seed: Seed) -> Scope<'_> {
+        Scope {
             seed,
-            account,
+            account: accounts.global(),
             permissions: None,
             from: Kind::Client,
             maps: true,
             uncached: false,
             relayed: &[],
             importers: Importers::All,
-        };
+        }
+    }
+
+    #[test]
+    fn results_are_kept_as_far_as_there_is_room() {
+        const EACH: usize = 1000;
+        let (mut cache, accounts, seed) = crowded(EACH);
+        let scope = client_of(&accounts, seed);
         for round in 0..3 {
             for n in 0..2000 {
                 let subject = format!("a.{n}");
@@ -468,17 +505,7 @@ mod tests {
         for round in 0..200 {
             let (mut cache, accounts, seed) = crowded(0);
             let (account, mut rng) = (accounts.global(), Rng::from_seed(round));
-            let (permissions, from) = (None, Kind::Client);
-            let scope = Scope {
-                seed,
-                account,
-                permissions,
-                from,
-                maps: true,
-                uncached: false,
-                relayed: &[],
-                importers: Importers::All,
-            };
+            let scope = client_of(&accounts, seed);
             let mut draw = |tokens: &[&str]| {
                 let count = 1 + rng.below(4);
                 let drawn = (0..count).map(|_| tokens[rng.below(tokens.len() as u64) as usize]);
@@ -508,19 +535,42 @@ mod tests {
     }
 
     #[test]
+    fn a_large_result_is_only_built_again_when_it_changes() {
+        let (mut cache, accounts, seed) = crowded(100);
+        let (scope, sublist) = (client_of(&accounts, seed), &accounts.global().sublist);
+        let subscribe = |subject: &[u8]| {
+            let sub = Arc::new(Subscription::new(Weak::new(), subject, b"", b"1"));
+            sublist.insert(sub.clone()).expect("a subject");
+            sub
+        };
+        let mut last = Rc::default();
+        // The size of the result, and whether it is new.
+        let mut look_up = || {
+            let before = std::mem::replace(&mut last, cache.lookup(&scope, b"a"));
+            (last.memory(), !Rc::ptr_eq(&before, &last))
+        };
+        for round in 0..10 {
+            subscribe(b"inbox.*");
+            assert_eq!(look_up(), (100, round < 3));
+        }
+        for subject in [b"a", b"*", b">"] {
+            let first = subscribe(subject);
+            assert_eq!(look_up(), (101, true));
+            sublist.remove(&first);
+            let second = subscribe(subject);
+            assert_eq!(look_up(), (101, true));
+            sublist.remove(&second);
+            assert_eq!(look_up(), (100, true));
+        }
+        sublist.invalidate();
+        assert_eq!(look_up(), (100, true));
+    }
+
+    #[test]
     fn what_is_gone_is_not_kept_for_long() {
         let (mut cache, accounts, seed) = crowded(0);
         let account = accounts.global();
-        let scope = Scope {
-            seed,
-            account,
-            permissions: None,
-            from: Kind::Client,
-            maps: true,
-            uncached: false,
-            relayed: &[],
-            importers: Importers::All,
-        };
+        let scope = client_of(&accounts, seed);
         let mut gone = Vec::new();
         for n in 0..5 * MATCH_CACHE_SLOTS {
             let subject = format!("a.{n}");

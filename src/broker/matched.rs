@@ -55,6 +55,8 @@ pub struct Matched {
     pub(super) import_responds: Cell<u64>,
     /// The [`DETOUR`]s to name if the message goes to a route: none, unless it came by one.
     pub(super) detours: u8,
+    /// All matching subscriptions of the publisher's account, if the cache has asked for them.
+    pub(super) basis: Option<Vec<Arc<Subscription>>>,
 }
 
 /// A message that falls back to another route names this like a queue group, once for each such step.
@@ -194,6 +196,7 @@ impl Matched {
         self.valid = false;
         self.deliver_as = None;
         self.draw = false;
+        self.basis = None;
         (self.imported_twice, self.lacks_imports) = (false, false);
         (self.free_tail, self.detours) = (0, 0);
         self.import_responds.set(0);
@@ -260,7 +263,8 @@ impl Matched {
     /// Its memory, in subscriptions. Long subjects count as several.
     pub fn memory(&self) -> usize {
         let subjects = self.renamed_bytes + self.deliver_as.as_ref().map_or(0, |it| it.len());
-        self.plain + self.members.len() + subjects / size_of::<Target>()
+        let basis = self.basis.as_ref().map_or(0, Vec::len);
+        basis.max(self.plain + self.members.len()) + subjects / size_of::<Target>()
     }
 }
 
@@ -456,6 +460,13 @@ impl<'a> Builder<'a> {
         *deliveries = *plain + groups.len() + members.len() / 16 + line_bytes / BYTES_PER_DELIVERY;
     }
 
+    fn count(&mut self, subs: &[Arc<Subscription>]) {
+        self.matches += subs.len();
+        if let Some(basis) = self.matched.basis.as_mut().filter(|_| self.import.is_none()) {
+            basis.extend_from_slice(subs);
+        }
+    }
+
     fn find_group(&mut self, name: &[u8]) -> Option<usize> {
         if self.groups.len() <= SCAN_MAX {
             return self.groups.iter().position(|group| *group.name == *name);
@@ -480,7 +491,7 @@ impl<'a> Builder<'a> {
 
 impl Collect for Builder<'_> {
     fn plain(&mut self, subs: &[Arc<Subscription>]) {
-        self.matches += subs.len();
+        self.count(subs);
         self.guessed |= subs.iter().any(|sub| sub.is_guess());
         let takes = self.takes();
         for sub in subs.iter().filter(|sub| takes(sub)) {
@@ -499,7 +510,7 @@ impl Collect for Builder<'_> {
     }
 
     fn group(&mut self, subs: &[Arc<Subscription>]) {
-        self.matches += subs.len();
+        self.count(subs);
         let name = subs[0].queue();
         if self.queues.as_ref().is_some_and(|queues| queues.binary_search(&name).is_err()) {
             return;

@@ -6,6 +6,7 @@
 use crate::base::limits::MAX_OVERLAP_STEPS;
 use crate::wire::subject::{FULL_WILDCARD, WILDCARD, collide, subset_match, tokens};
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 
 /// Steps that each search adds to the limit, so that only searches that branch use it up.
 const STEPS_PER_SEARCH: usize = 64;
@@ -28,6 +29,11 @@ impl Default for Steps {
 }
 
 impl Steps {
+    /// Only the steps that each search brings.
+    pub fn none() -> Self {
+        Self(0)
+    }
+
     /// Counts a step that reads this many bytes.
     ///
     /// # Errors
@@ -51,10 +57,17 @@ pub enum Relation {
 #[derive(Debug)]
 pub struct SubjectIndex<'a> {
     subjects: Vec<&'a [u8]>,
+    /// For searches with a comparison of their own.
+    pub trie: SubjectTrie,
+}
+
+/// Narrows a search in a list of subjects that its owner keeps.
+#[derive(Debug)]
+pub struct SubjectTrie {
     /// The root comes first.
     nodes: Vec<Node>,
-    /// The child of a node for a literal token.
-    literals: HashMap<(usize, &'a [u8]), usize>,
+    /// The child of a node for the hash of a literal token. A collision only adds candidates.
+    literals: HashMap<(usize, u64), usize>,
 }
 
 #[derive(Debug, Default)]
@@ -73,26 +86,31 @@ fn is_wild(token: &[u8]) -> bool {
     matches!(token.first(), Some(&(WILDCARD | FULL_WILDCARD)))
 }
 
-impl<'a> SubjectIndex<'a> {
-    /// Indexes subjects.
-    pub fn new(subjects: impl IntoIterator<Item = &'a String>) -> Self {
-        let nodes = vec![Node::default()];
-        let mut index = Self { subjects: Vec::new(), nodes, literals: HashMap::new() };
-        subjects.into_iter().for_each(|subject| index.push(subject.as_bytes()));
-        index
+impl SubjectTrie {
+    /// Indexes the first `depth` tokens of each subject. Longer ones count as ending in `>` there.
+    pub fn new<'a>(subjects: impl Iterator<Item = &'a [u8]>, depth: usize) -> Self {
+        let mut trie = Self { nodes: vec![Node::default()], literals: HashMap::new() };
+        for (position, subject) in subjects.enumerate() {
+            let cut = |(at, token): (usize, &'a [u8])| if at < depth { token } else { &b">"[..] };
+            trie.push(position, tokens(subject).enumerate().map(cut));
+        }
+        trie
     }
 
-    fn push(&mut self, subject: &'a [u8]) {
-        let (position, mut at) = (self.subjects.len(), 0);
-        self.subjects.push(subject);
-        for token in tokens(subject) {
+    fn key(&self, node: usize, token: &[u8]) -> (usize, u64) {
+        (node, self.literals.hasher().hash_one(token))
+    }
+
+    fn push<'a>(&mut self, position: usize, tokens: impl Iterator<Item = &'a [u8]>) {
+        let mut at = 0;
+        for token in tokens {
             if token == [FULL_WILDCARD] {
                 return self.nodes[at].open.push(position);
             }
-            let new = self.nodes.len();
+            let (new, key) = (self.nodes.len(), self.key(at, token));
             let child = match is_wild(token) {
                 true => *self.nodes[at].wild.get_or_insert(new),
-                false => *self.literals.entry((at, token)).or_insert(new),
+                false => *self.literals.entry(key).or_insert(new),
             };
             if child == new {
                 self.nodes[at].children.push(new);
@@ -101,36 +119,6 @@ impl<'a> SubjectIndex<'a> {
             at = child;
         }
         self.nodes[at].ends.push(position);
-    }
-
-    /// The position of the first subject in that relation to `subject`, other than `except`.
-    ///
-    /// # Errors
-    /// If `steps` runs out.
-    pub fn find(
-        &self,
-        relation: Relation,
-        subject: &[u8],
-        except: Option<usize>,
-        steps: &mut Steps,
-    ) -> Result<Option<usize>, TooComplex> {
-        let mut first = None;
-        self.for_each_candidate(relation, subject, steps, |position, steps| {
-            if Some(position) == except || first.is_some_and(|first| first < position) {
-                return Ok(());
-            }
-            let other = self.subjects[position];
-            steps.take(subject.len() + other.len())?;
-            let is_related = match relation {
-                Relation::Overlaps => collide(subject, other),
-                Relation::Covers => subset_match(subject, other),
-            };
-            if is_related {
-                first = Some(position);
-            }
-            Ok(())
-        })?;
-        Ok(first)
     }
 
     /// Passes the position of each subject that may be in that relation to `subject` to `compare`,
@@ -162,13 +150,51 @@ impl<'a> SubjectIndex<'a> {
                     left.extend(node.children.iter().map(|child| (*child, rest.clone())));
                 }
                 Some(token) => {
-                    let literal = self.literals.get(&(at, token)).copied();
+                    let literal = self.literals.get(&self.key(at, token)).copied();
                     left.extend(literal.into_iter().chain(node.wild).map(|at| (at, rest.clone())));
                 }
             }
             ends.iter().chain(&node.open).try_for_each(|position| compare(*position, steps))?;
         }
         Ok(())
+    }
+}
+
+impl<'a> SubjectIndex<'a> {
+    /// Indexes subjects.
+    pub fn new(subjects: impl IntoIterator<Item = &'a String>) -> Self {
+        let subjects: Vec<_> = subjects.into_iter().map(String::as_bytes).collect();
+        Self { trie: SubjectTrie::new(subjects.iter().copied(), usize::MAX), subjects }
+    }
+
+    /// The position of the first subject in that relation to `subject`, other than `except`.
+    ///
+    /// # Errors
+    /// If `steps` runs out.
+    pub fn find(
+        &self,
+        relation: Relation,
+        subject: &[u8],
+        except: Option<usize>,
+        steps: &mut Steps,
+    ) -> Result<Option<usize>, TooComplex> {
+        let mut first = None;
+        self.trie.for_each_candidate(relation, subject, steps, |position, steps| {
+            if Some(position) == except || first.is_some_and(|first| first < position) {
+                return Ok(());
+            }
+            let other = self.subjects[position];
+            steps.take(subject.len() + other.len())?;
+            let is_related = match relation {
+                Relation::Overlaps => collide(subject, other),
+                Relation::Covers => subset_match(subject, other),
+            };
+            if is_related {
+                first = Some(position);
+            }
+            Ok(())
+        })?;
+        Ok(first)
     }
 
     /// Whether any of `subjects` overlaps one in the list.
@@ -214,7 +240,8 @@ mod tests {
     fn searches_that_branch_use_up_the_steps() {
         let subjects: Vec<_> = (0..1000).map(|n| format!("{n}.a")).collect();
         let index = SubjectIndex::new(&subjects);
-        let find = |subject: &[u8]| index.find(Relation::Overlaps, subject, None, &mut Steps(0));
+        let find =
+            |subject: &[u8]| index.find(Relation::Overlaps, subject, None, &mut Steps::none());
         assert_eq!(find(b"7.*"), Ok(Some(7)));
         assert_eq!(find(b"*.b"), Err(TooComplex));
     }

@@ -93,13 +93,18 @@ pub(super) fn for_each_nested(
 ) -> Result<(), TooComplex> {
     let index = SubjectIndex::new(subjects.iter().copied());
     subjects.iter().enumerate().try_for_each(|(inner, subject)| {
-        index.for_each_candidate(Relation::Covers, subject.as_bytes(), steps, |outer, steps| {
-            steps.take(subject.len() + subjects[outer].len())?;
-            if inner != outer && is_within(subject, subjects[outer]) {
-                found(inner, outer);
-            }
-            Ok(())
-        })
+        index.trie.for_each_candidate(
+            Relation::Covers,
+            subject.as_bytes(),
+            steps,
+            |outer, steps| {
+                steps.take(subject.len() + subjects[outer].len())?;
+                if inner != outer && is_within(subject, subjects[outer]) {
+                    found(inner, outer);
+                }
+                Ok(())
+            },
+        )
     })
 }
 

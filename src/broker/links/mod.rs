@@ -3,6 +3,7 @@
 //! ```text
 //! streams.rs   messages of one account that subscribers of another get
 //! shadows.rs   the interest of those subscribers in the exporting account
+//! by_subject.rs   the stream imports that concern a subject
 //! shared.rs    imports that both sides of a leaf connection have
 //! relay.rs     requests to services of other accounts, and their answers
 //! owed.rs      pending responses
@@ -14,6 +15,7 @@
 //! The configuration and the claims of accounts are checked before they come here
 //! (`config::accounts`), so every import names an export that allows it.
 
+mod by_subject;
 mod latency;
 mod owed;
 mod relay;
@@ -33,6 +35,7 @@ use crate::config::accounts::{Export, ExportKind, Import, ImportKind};
 use crate::config::accounts::{Exports, ServiceLatency, ServiceResponse};
 use crate::wire::transform::TransformError;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use by_subject::BySubject;
 use relay::Relay;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -50,7 +53,7 @@ pub struct Links {
     /// What the account imports, for monitoring.
     imports: ArcSwap<Vec<Import>>,
     /// Accounts that import streams from this one. Most accounts have none.
-    importers: ArcSwapOption<Vec<Importer>>,
+    importers: ArcSwapOption<BySubject<Importer>>,
     /// Whether one of them has ever imported a service of this account on the same subjects.
     has_two_way_importer: AtomicBool,
     /// Created with the first import of a service, or with the first request from another account.
@@ -106,7 +109,7 @@ impl Links {
     }
 
     /// The accounts that import streams from this one.
-    pub(super) fn importers(&self) -> Option<Arc<Vec<Importer>>> {
+    pub(super) fn importers(&self) -> Option<Arc<BySubject<Importer>>> {
         self.importers.load_full()
     }
 }

@@ -10,15 +10,17 @@ use super::super::interest::Interest;
 use super::super::service::Arrival;
 use super::super::sub::Subscription;
 use super::super::sublist::Sublist;
+use super::by_subject::BySubject;
 use super::relay::Relay;
 use super::shadows::{Budget, Shadows};
 use super::{ImportId, request_info};
 use crate::base::long_step;
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
+use crate::ds::overlap::Relation;
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 /// An account that imports a stream.
@@ -28,6 +30,23 @@ pub(in super::super) struct Importer {
     pub id: ImportId,
     pub subjects: Arc<ImportedSubjects>,
     shadows: Arc<Shadows>,
+    was_wanted: Arc<AtomicBool>,
+}
+
+impl Importer {
+    /// False until a subscription overlaps the import, so that idle importers cost a publisher little.
+    pub fn may_be_wanted(&self) -> bool {
+        self.was_wanted.load(Ordering::Acquire)
+    }
+
+    fn note_wanted(&self) {
+        self.was_wanted.store(true, Ordering::Release);
+    }
+
+    fn overlaps(&self, subject: &[u8]) -> bool {
+        long_step::count(1);
+        subject::collide(subject, self.subjects.here.as_bytes())
+    }
 }
 
 /// A stream of another account.
@@ -48,7 +67,7 @@ impl StreamImport {
         let subjects = Arc::new(ImportedSubjects::new(import)?);
         let shadows = Arc::new(Shadows::new(id, subjects.clone(), budget.clone()));
         let account = Arc::downgrade(account);
-        let importer = Importer { account, id, subjects, shadows };
+        let importer = Importer { account, id, subjects, shadows, was_wanted: Arc::default() };
         Ok(Self { exporter: Arc::downgrade(exporter), importer })
     }
 
@@ -61,7 +80,7 @@ impl StreamImport {
 /// The exporters to notify when an importing account's subscriptions change.
 #[derive(Debug)]
 pub(in super::super) struct Exporters {
-    streams: Vec<StreamImport>,
+    streams: BySubject<StreamImport>,
     /// Sends requests to other accounts.
     relay: Option<Weak<Relay>>,
 }
@@ -77,24 +96,40 @@ impl Exporters {
 
     /// Announces to other servers the interest that changed subscriptions have in exporting
     /// accounts.
-    pub fn tell<'a>(&self, changes: impl Iterator<Item = (&'a Arc<Subscription>, bool)> + Clone) {
-        for StreamImport { importer, .. } in &self.streams {
-            changes.clone().for_each(|(sub, comes)| importer.shadows.update(sub, comes));
+    pub fn tell<'a>(&self, changes: impl Iterator<Item = (&'a Arc<Subscription>, bool)>) {
+        for (sub, comes) in changes {
+            for import in self.streams.candidates(Relation::Overlaps, sub.subject()) {
+                import.importer.shadows.update(sub, comes);
+            }
+        }
+    }
+
+    /// Lets publishers find subscriptions to these subjects; see [`Importer::may_be_wanted`].
+    pub fn note_wanted<'a>(&self, subjects: impl Iterator<Item = &'a [u8]>) {
+        for subject in subjects {
+            for StreamImport { importer, .. } in
+                self.streams.candidates(Relation::Overlaps, subject)
+            {
+                if !importer.may_be_wanted() && importer.overlaps(subject) {
+                    importer.note_wanted();
+                }
+            }
         }
     }
 
     /// Invalidates the match caches of exporters whose streams overlap the `changed` subjects.
-    pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]> + Clone) {
-        for StreamImport { exporter, importer } in &self.streams {
-            let here = importer.subjects.here.as_bytes();
-            let overlaps = |subject: &[u8]| {
-                long_step::count(1);
-                subject::collide(subject, here)
-            };
-            if changed.clone().any(overlaps)
-                && let Some(exporter) = exporter.upgrade()
+    pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]>) {
+        for subject in changed {
+            for StreamImport { exporter, importer } in
+                self.streams.candidates(Relation::Overlaps, subject)
             {
-                exporter.sublist.invalidate();
+                if importer.overlaps(subject)
+                    && let Some(exporter) = exporter.upgrade()
+                {
+                    // The imports may have been replaced while the subscription was added.
+                    importer.note_wanted();
+                    exporter.sublist.invalidate();
+                }
             }
         }
     }
@@ -105,14 +140,15 @@ impl Account {
     pub fn hears(&self, id: u32) -> bool {
         let is_it =
             |import: &StreamImport| import.exporter.upgrade().is_some_and(|from| from.id == id);
-        self.id == id || self.sublist.exporters().is_some_and(|all| all.streams.iter().any(is_it))
+        self.id == id
+            || self.sublist.exporters().is_some_and(|all| all.streams.all().iter().any(is_it))
     }
 
     /// The accounts that import a message on this literal subject, and its subject there.
     pub fn importers_of(&self, subject: &[u8]) -> Vec<(Arc<Account>, Vec<u8>)> {
         let Some(importers) = self.links.importers() else { return Vec::new() };
         let of = |one: &Importer| Some((one.account.upgrade()?, one.subjects.seen(subject)?));
-        importers.iter().filter_map(of).collect()
+        importers.candidates(Relation::Covers, subject).filter_map(of).collect()
     }
 
     /// Messages that came by a stream import, for a service that answers them. The answers would
@@ -137,7 +173,7 @@ impl Account {
 
     /// Counts the current and future subscriptions of importing accounts in `interest`.
     pub fn count_importers(&self, interest: &Arc<Interest>) {
-        for importer in self.links.importers().iter().flat_map(|all| &**all) {
+        for importer in self.links.importers().iter().flat_map(|all| all.all()) {
             importer.shadows.follow(interest, false);
         }
     }
@@ -164,7 +200,7 @@ impl Account {
         }
         let name = request_info::relayed_from(headers, subject)?;
         let importers = self.links.importers()?;
-        let mut accounts = importers.iter().filter_map(|importer| importer.account.upgrade());
+        let mut accounts = importers.all().iter().filter_map(|importer| importer.account.upgrade());
         accounts.find(|account| account.name == name).map(|account| account.id)
     }
 
@@ -183,15 +219,23 @@ pub(super) fn replace(
     streams: Vec<StreamImport>,
     relay: Option<&Arc<Relay>>,
 ) {
-    let exporters = (!streams.is_empty() || relay.is_some())
+    // The old imports deliver until they are replaced, but learn of no more subscriptions.
+    for old in account.sublist.exporters().iter().flat_map(|all| all.streams.all()) {
+        old.importer.note_wanted();
+    }
+    let streams = BySubject::new(streams, |import| &import.importer.subjects.here);
+    let exporters = (!streams.all().is_empty() || relay.is_some())
         .then(|| Exporters { streams, relay: relay.map(Arc::downgrade) });
     // Set the exporters first, so that a concurrent subscription invalidates their caches.
     let before = account.sublist.set_exporters(exporters);
     let now = account.sublist.exporters();
-    if let Some(now) = now.as_ref().filter(|now| !now.streams.is_empty()) {
-        now.tell(account.sublist.all().iter().map(|sub| (sub, true)));
+    if let Some(now) = now.as_ref().filter(|now| !now.streams.all().is_empty()) {
+        let subs = account.sublist.all();
+        now.note_wanted(subs.iter().map(|sub| sub.subject()));
+        now.tell(subs.iter().map(|sub| (sub, true)));
     }
-    let [before, now] = [&before, &now].map(|all| all.as_ref().map_or(&[][..], |all| &all.streams));
+    let [before, now] =
+        [&before, &now].map(|all| all.as_ref().map_or(&[][..], |all| all.streams.all()));
     let mut concerned = BTreeMap::new();
     for (streams, are_new) in [(before, false), (now, true)] {
         for StreamImport { exporter, importer } in streams {
@@ -210,12 +254,12 @@ pub(super) fn replace(
 /// Replaces what `account` imports from `exporter`.
 fn replace_importer(exporter: &Account, account: &Arc<Account>, new: &[&Importer]) {
     exporter.links.importers.rcu(|importers| {
-        let others = importers.iter().flat_map(|importers| importers.iter()).filter(|other| {
+        let others = importers.iter().flat_map(|importers| importers.all()).filter(|other| {
             other.account.strong_count() > 0
                 && !std::ptr::eq(other.account.as_ptr(), Arc::as_ptr(account))
         });
         let all: Vec<_> = others.chain(new.iter().copied()).cloned().collect();
-        (!all.is_empty()).then(|| Arc::new(all))
+        (!all.is_empty()).then(|| Arc::new(BySubject::new(all, |one| &one.subjects.there)))
     });
     exporter.sublist.invalidate();
     for interest in exporter.sublist.interests() {

@@ -70,6 +70,12 @@ impl Sublist {
     pub fn apply(&self, changes: &mut Vec<Change>) -> (u64, u64) {
         let (mut inserted, mut removed) = (0, 0);
         let mut interests = Vec::new();
+        // Beforehand, since whoever sees a subscription may publish to it at once.
+        if !changes.is_empty()
+            && let Some(exporters) = &*self.exporters.load()
+        {
+            exporters.note_wanted(changes.iter().filter(|it| it.comes).map(|it| it.sub.subject()));
+        }
         for some in changes.chunks(CHANGES_PER_HOLD) {
             long_step::count(some.len());
             let mut index = self.index.write();
@@ -93,7 +99,7 @@ impl Sublist {
         let changed = inserted + removed > 0;
         if changed {
             // Before the announcement, or a peer's first message could meet a stale cached match.
-            self.invalidate();
+            self.generation.fetch_add(1, Ordering::AcqRel);
             self.stats.inserts.fetch_add(inserted, Ordering::Relaxed);
             self.stats.removes.fetch_add(removed, Ordering::Relaxed);
         }

@@ -32,6 +32,7 @@ use watch::Watches;
 pub struct Sublist {
     seed: Seed,
     generation: AtomicU64,
+    epoch: AtomicU64,
     index: RwLock<Index>,
     stats: Stats,
     /// Accounts whose cached results depend on these subscriptions. Most accounts have none.
@@ -92,6 +93,7 @@ impl Sublist {
         Self {
             seed,
             generation: AtomicU64::new(1),
+            epoch: AtomicU64::new(0),
             index: RwLock::new(Rank::Sublist, Index::new(seed)),
             stats: Stats::default(),
             exporters: ArcSwapOption::empty(),
@@ -139,8 +141,22 @@ impl Sublist {
         self.generation.load(Ordering::Acquire)
     }
 
+    /// The epoch changes only with [`Sublist::invalidate`]. Read it after the generation.
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
+    }
+
+    /// Whether [`Sublist::collect`] finds these very subscriptions, in this order.
+    pub(super) fn still_matches(&self, subject: &[u8], before: &[Arc<Subscription>]) -> bool {
+        let mut before = before.iter();
+        let differs =
+            |sub: &Arc<Subscription>| before.next().is_none_or(|it| !Arc::ptr_eq(it, sub));
+        self.find(subject, differs).is_none() && before.next().is_none()
+    }
+
     /// Makes every cached result stale (mappings or permissions changed).
     pub fn invalidate(&self) {
+        self.epoch.fetch_add(1, Ordering::AcqRel);
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -231,6 +247,16 @@ impl Sublist {
         let mut find = Find(wanted, None);
         self.collect(subject, &mut find);
         find.1
+    }
+
+    /// All subscriptions that match the literal `subject`.
+    pub fn matching(&self, subject: &[u8]) -> Vec<Arc<Subscription>> {
+        let mut all = Vec::new();
+        self.find(subject, |sub| {
+            all.push(sub.clone());
+            false
+        });
+        all
     }
 
     /// How many plain subscriptions and how many members of queue groups match the literal
