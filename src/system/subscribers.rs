@@ -45,10 +45,7 @@ impl Query {
         let queue = self.queue.as_ref().and_then(|queue| BASE64.decode(queue.as_bytes()).ok());
         let is_literal = subject::is_literal(wanted);
         let count = |sub: &Arc<Subscription>| {
-            let fits = match is_literal {
-                true => subject::matches(wanted, sub.subject()),
-                false => subject::subset_match(sub.subject(), wanted),
-            };
+            let fits = is_literal || subject::subset_match(sub.subject(), wanted);
             let counts = fits
                 && queue.as_ref().is_none_or(|queue| queue == sub.queue())
                 && matches!(sub.kind(), Kind::Client | Kind::Leaf)
@@ -57,7 +54,9 @@ impl Query {
             let members = if is_literal && !sub.queue().is_empty() { sub.weight() } else { 1 };
             if counts { members as usize } else { 0 }
         };
-        account.sublist.all().iter().map(count).sum()
+        let subs =
+            if is_literal { account.sublist.matching(wanted) } else { account.sublist.all() };
+        subs.iter().map(count).sum()
     }
 }
 

@@ -149,6 +149,12 @@ impl Client {
         }
     }
 
+    /// The user that its snapshot names.
+    pub fn listed_user(&self) -> String {
+        let ctl = self.ctl();
+        user(&ctl.who, ctl.said.as_deref())
+    }
+
     /// The snapshot of a closing connection, with its subscriptions.
     pub(super) fn last_snapshot(&self, reason: CloseReason) -> Snapshot {
         let stop_ns = Some(self.ctx.hub.env.clock().wall_ns());

@@ -152,6 +152,19 @@ impl Wanted<'_> {
         subject.is_empty() || subs().iter().any(|s| subject::collide(subject, s.subject()))
     }
 
+    /// The number of clients in the account or on the server, and those that may be wanted.
+    fn open_clients(&self, monitor: &Monitor) -> (usize, Vec<Arc<crate::conn::Client>>) {
+        let (registry, accounts) = (&monitor.ctx.registry, &monitor.ctx.accounts);
+        let clients = match (self.account, self.cid) {
+            ("", 0) => registry.all(),
+            ("", cid) => return (registry.num_open(), Vec::from_iter(registry.get(cid))),
+            (name, _) => {
+                accounts.get(name).map(|it| registry.of_account(it.id)).unwrap_or_default()
+            }
+        };
+        (clients.len(), clients)
+    }
+
     /// Returns the connection count before the finer filters, and the matching connections.
     fn find(&self, monitor: &Monitor) -> (usize, Vec<Arc<Snapshot>>) {
         let registry = &monitor.ctx.registry;
@@ -162,15 +175,14 @@ impl Wanted<'_> {
         let mut total = 0;
         let mut found = Vec::new();
         if self.state != State::Closed {
-            let clients = registry.all().into_iter();
-            let of_account = |c: &Arc<crate::conn::Client>| {
-                self.account.is_empty() || c.account().name == self.account
-            };
-            let clients: Vec<_> = clients.filter(of_account).collect();
-            total += clients.len();
+            let (open, clients) = self.open_clients(monitor);
+            total += open;
             let one_of = |cid| self.cid == 0 || cid == self.cid;
-            let open =
-                clients.iter().filter(|c| one_of(c.cid()) && self.is_interested(|| c.subs()));
+            let open = clients.iter().filter(|c| {
+                one_of(c.cid())
+                    && (self.user.is_empty() || c.listed_user() == self.user)
+                    && self.is_interested(|| c.subs())
+            });
             found.extend(open.map(|c| Arc::new(c.snapshot())));
             // A client may have logged in to another account meanwhile.
             found.retain(|s: &Arc<Snapshot>| self.account.is_empty() || s.account == self.account);
