@@ -18,21 +18,23 @@ impl Stream {
         let replica = self.replica();
         let _role = replica.as_ref().map(|replica| replica.hold_role());
         let old = self.config();
-        let consumers = self.all_attached();
         // In a cluster the update is decided, and a server that refused it would stay unhealthy.
-        if !self.ctx.is_clustered() {
+        if !self.ctx.is_clustered() && old.consumer_limits != new.consumer_limits {
+            let consumers = self.all_attached();
             let configs: Vec<_> = consumers.iter().map(|c| (c.name(), c.config())).collect();
             let configs = configs.iter().map(|(name, config)| (*name, &**config));
             stream_config::check_consumers(&old, &new, configs)?;
         }
         let new = Arc::new(new);
-        {
+        let before = {
             let mut state = self.lock();
             let store = state.store.get_mut();
+            let before = store.fast_state();
             store.update_config(&new, self.ctx.now_ns()).map_err(errors::stream_update)?;
             state.set_config(new.clone());
             state.take_effects(&mut Effects::default());
-        }
+            before
+        };
         if let Some(account) = self.account.upgrade() {
             account.update_catalog(&self.name);
         }
@@ -43,10 +45,17 @@ impl Stream {
         }
         self.begin();
         if old.retention != new.retention {
-            consumers.iter().for_each(|consumer| consumer.follow_retention(new.retention));
+            self.all_attached()
+                .iter()
+                .for_each(|consumer| consumer.follow_retention(new.retention));
             retention::enforce(self);
         }
-        retention::messages_removed(self);
+        let now = self.state();
+        if old.retention != new.retention
+            || (before.first_seq, before.num_deleted) != (now.first_seq, now.num_deleted)
+        {
+            retention::messages_removed(self);
+        }
         if self.leads() {
             self.sourcing.follow(self, Some(&old));
         }
