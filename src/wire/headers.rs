@@ -42,7 +42,8 @@ pub fn value<'a>(block: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {
 /// Offset of the line that begins with `key:`. The key may also occur in a value or within a longer
 /// key; those do not count.
 fn key_index(block: &[u8], key: &[u8]) -> Option<usize> {
-    if key.is_empty() {
+    // Most messages have no headers, and preparing a search takes time.
+    if key.is_empty() || block.is_empty() {
         return None;
     }
     memmem::find_iter(block, key)
