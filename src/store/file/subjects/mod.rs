@@ -165,6 +165,11 @@ impl Subjects {
         self.live
     }
 
+    /// Number of entries without messages.
+    pub fn dead(&self) -> usize {
+        self.entries.len() - self.live
+    }
+
     /// The memory that the subjects with messages need, bytes.
     pub fn live_memory(&self) -> usize {
         self.live_bytes + self.live * (size_of::<Entry>() + size_of::<Slot>())
@@ -278,8 +283,7 @@ impl Subjects {
     /// Removes the entries without messages if there are many and they outweigh the others.
     /// Returns whether ids have changed.
     pub fn maintain(&mut self) -> bool {
-        let dead = self.entries.len() - self.live;
-        let worth = dead > self.live.max(DEAD_MIN) || self.is_bloated();
+        let worth = self.dead() > self.live.max(DEAD_MIN) || self.is_bloated();
         if worth {
             self.compact();
         }
@@ -405,7 +409,9 @@ impl Subjects {
             _ => ControlFlow::Continue(()),
         };
         let order = self.order.borrow();
+        let mut patterns: Vec<&[u8]> = Vec::new();
         for group in groups {
+            patterns.extend(group.iter().map(P::as_ref));
             for (i, pattern) in group.iter().enumerate() {
                 order.walk(&self.entries, pattern.as_ref(), |id, name| {
                     let came = group[..i].iter().any(|earlier| matches(name, earlier.as_ref()));
@@ -413,14 +419,11 @@ impl Subjects {
                 })?;
             }
         }
-        for id in order.unsorted(&self.entries) {
-            long_step::count(1);
+        order.sift(&self.entries, &patterns, |id| {
             let name = self.entries.name(id);
-            if matches_any(name) {
-                f(id, name)?;
-            }
-        }
-        ControlFlow::Continue(())
+            let is_meant = self.state(id).messages > 0 && matches_any(name);
+            if is_meant { f(id, name) } else { ControlFlow::Continue(()) }
+        })
     }
 
     /// Removes all entries without messages.

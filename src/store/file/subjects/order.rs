@@ -6,11 +6,13 @@
 //!
 //! Sorting costs as much as checking every subject several times, so it happens only after that
 //! much checking. Subjects that were added later are checked one by one, until sorting them would
-//! have cost the same.
+//! have cost the same. A search for a pattern's text in the buffer of names spares most checks.
 
 use super::{Entries, SubjectId};
 use crate::base::long_step;
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, WILDCARD, tokens};
+use memchr::memmem::Finder;
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};
 
@@ -18,6 +20,10 @@ use std::ops::{ControlFlow, Range};
 const UNSORTED_MAX: usize = 256;
 /// The cost of sorting a subject, in checks whether a subject matches.
 const SORTING_COST: usize = 8;
+/// Searching this many names for a text costs about as much as one check.
+const NAMES_PER_CHECK: usize = 16;
+/// With more patterns than this, checking every name is cheaper than a search for each.
+const SEARCHES_MAX: usize = 8;
 /// Sorting this many subjects is a long step.
 const LONG_SORT: usize = 16 * 1024;
 
@@ -30,17 +36,16 @@ pub(super) struct Order {
     /// The ids `0..sorted.len()`, sorted by name.
     sorted: Vec<SubjectId>,
     /// Number of linear checks of unsorted subjects since the last sort.
-    asked: usize,
+    asked: Cell<usize>,
 }
 
 impl Order {
     /// Sorts the subjects if it is worth it. Call it before each walk.
     pub(super) fn prepare(&mut self, entries: &Entries) {
         let unsorted = entries.len() - self.sorted.len();
-        if unsorted > UNSORTED_MAX && self.asked >= SORTING_COST * unsorted {
+        if unsorted > UNSORTED_MAX && self.asked.get() >= SORTING_COST * unsorted {
             long_step::run_if(unsorted >= LONG_SORT, || self.sort(entries));
         }
-        self.asked = self.asked.saturating_add(entries.len() - self.sorted.len());
     }
 
     /// Merges all new subjects into the sorted list.
@@ -61,12 +66,50 @@ impl Order {
             free -= 1;
             self.sorted[free] = id;
         }
-        self.asked = 0;
+        self.asked.set(0);
     }
 
     /// The ids that are not sorted yet.
     pub(super) fn unsorted(&self, entries: &Entries) -> Range<SubjectId> {
         self.sorted.len() as SubjectId..entries.len() as SubjectId
+    }
+
+    /// Passes the unsorted subjects that may match one of the patterns to `check`, by ascending id,
+    /// until it breaks.
+    pub(super) fn sift<B>(
+        &self,
+        entries: &Entries,
+        patterns: &[&[u8]],
+        mut check: impl FnMut(SubjectId) -> ControlFlow<B>,
+    ) -> ControlFlow<B> {
+        let mut ids = self.unsorted(entries);
+        let mut check = |id| {
+            self.charge(1);
+            check(id)
+        };
+        if ids.len() < NAMES_PER_CHECK || patterns.len() > SEARCHES_MAX {
+            return ids.try_for_each(check);
+        }
+        let search = |text: &Finder<'_>, from: SubjectId| {
+            let found = next_with(entries, text, from);
+            self.charge((found.unwrap_or(ids.end) - from) as usize / NAMES_PER_CHECK);
+            found
+        };
+        let texts = patterns.iter().map(|pattern| Finder::new(longest_text(pattern)));
+        let mut searches: Vec<_> = texts.map(|text| (search(&text, ids.start), text)).collect();
+        while let Some(id) = searches.iter().filter_map(|(next, _)| *next).min() {
+            check(id)?;
+            for (next, text) in searches.iter_mut().filter(|(next, _)| *next == Some(id)) {
+                *next = search(text, id + 1);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Notes work that sorting would have saved.
+    fn charge(&self, checks: usize) {
+        long_step::count(checks);
+        self.asked.set(self.asked.get().saturating_add(checks));
     }
 
     /// Applies new ids and drops those without one. The order of ids must stay the same.
@@ -122,6 +165,25 @@ impl Order {
     }
 }
 
+/// The longest part of a pattern without wildcards. Every match contains it.
+fn longest_text(pattern: &[u8]) -> &[u8] {
+    let parts = pattern.split(|byte| [WILDCARD, FULL_WILDCARD].contains(byte));
+    parts.max_by_key(|part| part.len()).unwrap_or_default()
+}
+
+/// The first subject from `from` on in whose name the text begins. It may end in a later name.
+fn next_with(entries: &Entries, text: &Finder<'_>, from: SubjectId) -> Option<SubjectId> {
+    let rest = entries.list.get(from as usize..)?;
+    let (end, name) = (rest.first()?.end, entries.name(from));
+    // Where most names match, starting a search for each would only add to their checks.
+    if name.starts_with(text.needle()) {
+        return Some(from);
+    }
+    let start = end - name.len();
+    let at = start + text.find(&entries.arena[start..])?;
+    Some(from + leading(rest, |entry| entry.end <= at) as SubjectId)
+}
+
 /// How a walk proceeds after comparing a subject with the pattern.
 enum Step<'p> {
     /// This subject matches.
@@ -162,13 +224,13 @@ fn step<'p>(name: &[u8], pattern: &'p [u8]) -> Step<'p> {
 }
 
 /// Like `partition_point`, but by exponential search, which is fast if the result is small.
-fn leading(ids: &[SubjectId], is_before: impl Fn(SubjectId) -> bool) -> usize {
+fn leading<T: Copy>(items: &[T], is_before: impl Fn(T) -> bool) -> usize {
     let mut end = 1;
-    while end < ids.len() && is_before(ids[end]) {
+    while end < items.len() && is_before(items[end]) {
         end *= 2;
     }
     let start = end / 2;
-    start + ids[start..end.min(ids.len())].partition_point(|id| is_before(*id))
+    start + items[start..end.min(items.len())].partition_point(|item| is_before(*item))
 }
 
 /// The rank of a byte in this order.

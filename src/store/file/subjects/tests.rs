@@ -99,7 +99,7 @@ fn sorting_waits_until_it_is_worth_it() {
     };
     assert_eq!(found(&subjects), 1000);
     let walks = (0..100).take_while(|_| found(&subjects) > 0).count();
-    assert!((1..20).contains(&walks), "{walks}");
+    assert!((20..100).contains(&walks), "{walks}");
     // There are too few new ones to sort.
     subjects.add(b"b.990", 1, 1000);
     assert!((0..100).all(|_| found(&subjects) == 1));
@@ -265,4 +265,37 @@ fn long_names_without_messages_go_although_they_are_few() {
     }
     assert!(subjects.is_bloated() && subjects.maintain());
     assert!(!subjects.is_bloated() && subjects.memory() < 4 << 20);
+}
+
+#[test]
+fn a_narrow_pattern_checks_few_unsorted_names() {
+    let mut subjects = Subjects::default();
+    (0..10_000).for_each(|n| _ = subjects.add(format!("k.{n}.v").as_bytes(), 1, 1));
+    for (pattern, due) in [("k.0.*", 0), ("*.77.v", 77), ("k.9999.>", 9999)] {
+        let mut found = Vec::new();
+        let (_, work) = long_step::measure(|| {
+            subjects.try_for_each(Filter::Pattern(pattern.as_bytes()), |id, _, _| {
+                found.push(id);
+                ControlFlow::<()>::Continue(())
+            })
+        });
+        assert!(found == [due] && work < 1000, "{pattern}: {found:?} for {work}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn sifting_misses_no_name(
+        names in prop::collection::vec(name(), 40..80),
+        patterns in prop::collection::vec(pattern(), 12),
+    ) {
+        let (mut subjects, mut set) = (Subjects::default(), SimpleSublist::new());
+        names.iter().for_each(|name| _ = subjects.add(name, 1, 1));
+        let model: Model = subjects.iter().map(|(name, state)| (name.to_vec(), *state)).collect();
+        for pattern in &patterns {
+            let _ = set.insert(pattern, ());
+            check_filter(&subjects, &model, Filter::Pattern(pattern));
+            check_filter(&subjects, &model, Filter::Set(&set));
+        }
+    }
 }
