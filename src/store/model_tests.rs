@@ -217,7 +217,10 @@ pub(crate) fn follows_a_list(harness: &mut dyn Harness, scenario: &Scenario) {
         run.check_state(harness.store());
         run.check_messages(harness.store());
         let start = run.list.first_seq.saturating_sub(1) + scenario.ask.0;
+        // Counts walk from the nearer end, and a random start is mostly beyond both.
+        let early = run.list.first_seq + 1;
         for filter in run.filters() {
+            run.check_counts(harness.store(), filter, early);
             for start in [0, start, run.list.last_seq, u64::MAX] {
                 run.check_search(harness.store(), filter, start);
                 run.check_counts(harness.store(), filter, start);

@@ -174,6 +174,18 @@ impl Messages {
         })
     }
 
+    /// The first and last sequences of stretches without gaps, ascending. Stretches may touch.
+    pub fn stretches(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.segments.values().flat_map(|segment| {
+            let ends = segment.slots.first().zip(segment.slots.last());
+            let ends = ends.map(|(first, last)| (first.0, last.0));
+            let whole = ends.filter(|(first, last)| last - first + 1 == segment.len);
+            let slots = if whole.is_some() { &[] } else { &segment.slots[..] };
+            let held = slots.iter().filter(|(_, message)| message.is_some());
+            whole.into_iter().chain(held.map(|(seq, _)| (*seq, *seq)))
+        })
+    }
+
     /// All messages, ascending.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut Message)> {
         let slots = self.segments.values_mut().flat_map(|segment| &mut segment.slots);

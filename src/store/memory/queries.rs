@@ -104,8 +104,37 @@ impl MemoryStore {
     }
 
     /// The last message of a subject up to `max_seq`.
-    pub(super) fn last_of(&self, state: &SimpleState, max_seq: u64) -> Option<u64> {
-        self.chain(state.last_seq, |message| message.prev).find(|seq| *seq <= max_seq)
+    fn last_of(&self, subject: &[u8], state: &SimpleState, max_seq: u64) -> Option<u64> {
+        if state.last_seq <= max_seq {
+            return Some(state.last_seq);
+        }
+        // In lockstep, so that the shorter walk determines the cost.
+        let along = self.messages.range(state.first_seq..=max_seq).rev();
+        let back = self.chain(state.last_seq, |message| message.prev);
+        along.zip(back).find_map(|((seq, message), own)| match own <= max_seq {
+            true => Some(own),
+            false => (message.subject() == subject).then_some(seq),
+        })
+    }
+
+    /// The last sequence of the matching subjects; 0 if there are none.
+    pub(super) fn find_last(&self, filter: Filter<'_>) -> u64 {
+        // Check a message with each subject: the more subjects match, the sooner a message does.
+        let mut along = self.messages.range(self.first_seq..=self.last_seq).rev();
+        let mut last = 0;
+        let flow = self.subjects.try_for_each(filter, |_, state| {
+            last = last.max(state.last_seq);
+            match along.next() {
+                Some((seq, message)) if self.counts(filter, message) => ControlFlow::Break(seq),
+                _ => ControlFlow::Continue(()),
+            }
+        });
+        flow.break_value().unwrap_or(last)
+    }
+
+    /// Whether a message belongs to a matching subject of the index, which lacks some subjects.
+    fn counts(&self, filter: Filter<'_>, message: &Message) -> bool {
+        filter.matches(message.subject()) && self.subjects.get(message.subject()).is_some()
     }
 
     /// The sequences of a subject, forwards or backwards from one of them.
@@ -137,24 +166,59 @@ impl MemoryStore {
             _ => {}
         }
         let mut sum = SimpleState::default();
-        self.subjects.for_each(filter, |_, state| {
-            if state.last_seq < seq {
-                return;
+        // The subjects with messages on both sides of `seq`.
+        let mut both = Vec::new();
+        let (mut subjects, mut all) = (0, 0);
+        let flow = self.subjects.try_for_each(filter, |_, state| {
+            subjects += 1;
+            all += state.messages;
+            if subjects > self.last_seq - seq + 1 {
+                return ControlFlow::Break(());
             }
-            let (messages, first) = if last_per_subject {
-                (1, state.last_seq)
+            if state.last_seq < seq {
+                return ControlFlow::Continue(());
+            }
+            if last_per_subject {
+                add(&mut sum, single(state.last_seq));
             } else if state.first_seq >= seq {
-                (state.messages, state.first_seq)
+                add(&mut sum, *state);
             } else {
-                let back = self.chain(state.last_seq, |message| message.prev);
-                let after = back.take_while(|at| *at >= seq);
-                after.fold((0, 0), |(messages, _), at| (messages + 1, at))
-            };
-            sum.messages += messages;
-            sum.first_seq = if sum.first_seq == 0 { first } else { sum.first_seq.min(first) };
-            sum.last_seq = sum.last_seq.max(state.last_seq);
+                both.push(*state);
+            }
+            ControlFlow::Continue(())
         });
+        if flow.is_break() {
+            return self.count_tail(seq, filter, last_per_subject);
+        }
+        if !both.is_empty() && all == self.messages.len() {
+            // All subjects match.
+            return self.count_all(seq);
+        }
+        both.iter().for_each(|state| add(&mut sum, self.part_from(state, seq)));
         sum
+    }
+
+    /// Counts by checking each message from `seq` on, for when more subjects than that match.
+    fn count_tail(&self, seq: u64, filter: Filter<'_>, last_per_subject: bool) -> SimpleState {
+        let mut sum = SimpleState::default();
+        for (seq, message) in self.messages.range(seq..=self.last_seq) {
+            if (!last_per_subject || message.next == 0) && self.counts(filter, message) {
+                add(&mut sum, single(seq));
+            }
+        }
+        sum
+    }
+
+    /// The part from `seq` on of a subject with messages on both sides. Walks from the nearer end.
+    fn part_from(&self, state: &SimpleState, seq: u64) -> SimpleState {
+        let (messages, first_seq) = if seq - state.first_seq < state.last_seq - seq {
+            let on = self.chain(state.first_seq, |message| message.next);
+            (1..=state.messages).rev().zip(on).find(|(_, at)| *at >= seq).unwrap_or_default()
+        } else {
+            let back = self.chain(state.last_seq, |message| message.prev);
+            back.take_while(|at| *at >= seq).fold((0, 0), |(messages, _), at| (messages + 1, at))
+        };
+        SimpleState { messages, first_seq, last_seq: state.last_seq }
     }
 
     fn count_all(&self, seq: u64) -> SimpleState {
@@ -178,8 +242,8 @@ impl MemoryStore {
     ) -> Result<Vec<u64>, StoreError> {
         let max_seq = if max_seq == 0 { self.last_seq } else { max_seq };
         let mut seqs = Vec::new();
-        let flow = self.subjects.try_for_each(filter, |_, state| {
-            seqs.extend(self.last_of(state, max_seq));
+        let flow = self.subjects.try_for_each(filter, |subject, state| {
+            seqs.extend(self.last_of(subject, state, max_seq));
             if max_allowed > 0 && seqs.len() > max_allowed {
                 return ControlFlow::Break(());
             }
@@ -195,13 +259,10 @@ impl MemoryStore {
     /// The gaps between first and last: the first sequence and the length of each.
     fn gaps(&self) -> impl Iterator<Item = (u64, u64)> {
         let mut next = self.first_seq;
-        let seqs = (self.messages.len() > 0).then(|| {
-            let seqs = self.messages.range(self.first_seq..=self.last_seq).map(|(seq, _)| seq);
-            seqs.chain(self.last_seq.checked_add(1))
-        });
-        seqs.into_iter().flatten().filter_map(move |seq| {
-            let gap = (next, seq - next);
-            next = seq.saturating_add(1);
+        let end = self.last_seq.checked_add(1).filter(|_| self.messages.len() > 0);
+        self.messages.stretches().chain(end.zip(end)).filter_map(move |(first, last)| {
+            let gap = (next, first - next);
+            next = last.saturating_add(1);
             (gap.1 > 0).then_some(gap)
         })
     }
@@ -228,4 +289,15 @@ impl MemoryStore {
         }
         blocks
     }
+}
+
+fn single(seq: u64) -> SimpleState {
+    SimpleState { messages: 1, first_seq: seq, last_seq: seq }
+}
+
+fn add(sum: &mut SimpleState, part: SimpleState) {
+    sum.first_seq =
+        if sum.messages == 0 { part.first_seq } else { sum.first_seq.min(part.first_seq) };
+    sum.last_seq = sum.last_seq.max(part.last_seq);
+    sum.messages += part.messages;
 }

@@ -133,7 +133,7 @@ impl StreamStore for MemoryStore {
             // As upstream: this is the last sequence, even if its message was deleted.
             Filter::All => self.last_seq,
             Filter::Literal(subject) => self.subjects.get(subject).map_or(0, |s| s.last_seq),
-            _ => self.count(1, filter, true).last_seq,
+            _ => self.find_last(filter),
         };
         let message = self.messages.get(last).ok_or(StoreError::NotFound)?;
         message.copy_to(last, out);

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::base::duration::GoDuration;
+use crate::base::long_step;
 use crate::model::{SimpleState, StorageType};
 use crate::store::stream::{Expired, Filter, StreamStore};
 
@@ -94,4 +95,19 @@ fn a_lasting_key_among_hot_ones_takes_little_memory() {
         }
     });
     assert!(counted.bytes_current < KEYS * 2000, "{counted:?}");
+}
+
+#[test]
+fn queries_follow_few_links_of_long_subjects() {
+    let mut store = store(StreamConfig::default());
+    for subject in [&b"s.a"[..], b"s.b"].repeat(5000) {
+        store.store(NewMessage { subject, ..NewMessage::default() }, 1).unwrap();
+    }
+    let ((), work) = long_step::measure(|| {
+        assert_eq!(store.num_pending(5001, Filter::of(b"s.>"), false).unwrap().0, 5000);
+        assert_eq!(store.num_pending(11, Filter::of(b"*.a"), false).unwrap().0, 4995);
+        assert_eq!(store.num_pending(9991, Filter::of(b"*.a"), false).unwrap().0, 5);
+        assert_eq!(store.multi_last_seqs(Filter::of(b"s.*"), 5000, 0).unwrap(), [4999, 5000]);
+    });
+    assert!(work < 200, "{work}");
 }
