@@ -8,11 +8,16 @@ use crate::store::file::state::Gaps;
 use crate::store::file::subjects::SubjectId;
 use crate::store::stream::{Filter, StoreError};
 use crate::store::stream_state::DeleteBlock;
-use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 /// Gaps of at least this length are encoded as runs, shorter ones as members of a set.
 const LONG_GAP: u64 = 2048;
+/// Checking a message costs about as much as visiting this many subjects.
+const SUBJECTS_PER_MESSAGE: u64 = 2;
+/// A count reads messages in place of subjects only in so many last blocks: they may be large.
+const TAIL_BLOCKS: usize = 2;
+/// Up to this many subjects are looked up in a block's postings one by one.
+const LOOKUPS_MAX: usize = 1024;
 
 impl FileStore {
     /// Counts the matching messages from `seq` on; with `last_per_subject` only the last one of
@@ -38,7 +43,10 @@ impl FileStore {
             return Ok(SimpleState { messages: self.count_all(seq), first_seq, last_seq });
         }
         let last_seq = self.find_prev(filter, u64::MAX)?.unwrap_or(first_seq);
-        let messages = self.count_matching(seq, filter)?;
+        let messages = match self.count_tail(seq, filter) {
+            Some(messages) => messages,
+            None => self.count_matching(seq, filter)?,
+        };
         Ok(SimpleState { messages, first_seq, last_seq })
     }
 
@@ -59,13 +67,38 @@ impl FileStore {
         partial + blocks.map(|block| block.messages).sum::<u64>()
     }
 
+    /// Counts the matching messages from `seq` on by reading them; `None` if asking their subjects
+    /// is cheaper, or a message is unreadable.
+    fn count_tail(&mut self, seq: u64, filter: Filter<'_>) -> Option<u64> {
+        let mut left = (self.totals.last_seq - seq + 1).saturating_mul(SUBJECTS_PER_MESSAGE);
+        if left > self.subjects.len() as u64 || self.block_of(seq) + TAIL_BLOCKS < self.blocks.len()
+        {
+            return None;
+        }
+        let many = self.subjects.try_for_each(filter, |_, _, _| {
+            left -= 1;
+            if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        many.break_value()?;
+        let (mut messages, mut from) = (0, seq);
+        while let Some(seq) = self.next_held(from) {
+            self.read_subject(seq).ok().filter(|exists| *exists)?;
+            // Subjects without an entry never count.
+            let counts =
+                filter.matches(&self.subject) && self.subjects.find(&self.subject).is_some();
+            messages += u64::from(counts);
+            from = seq.checked_add(1)?;
+        }
+        Some(messages)
+    }
+
     /// Counts the matching messages from `seq` on, using the state of their subjects. It only reads
     /// blocks for subjects with messages on both sides of `seq`, and only on the shorter side.
     fn count_matching(&mut self, seq: u64, filter: Filter<'_>) -> Result<u64, StoreError> {
         let at = self.block_of(seq);
         let here = self.blocks.get(at).map_or(u32::MAX, |block| block.index);
         let mut messages = 0;
-        let mut both = HashSet::new();
+        let mut both = Vec::new();
         let (mut first_block, mut last_block) = (u32::MAX, 0);
         let (mut either, mut all) = (0, 0);
         let _ = self.subjects.try_for_each(filter, |id, _, state| {
@@ -74,7 +107,7 @@ impl FileStore {
             if first.is_some_and(|first| first >= seq) || state.first_block > here {
                 messages += state.messages;
             } else if (state.last_seq == 0 || state.last_seq >= seq) && state.last_block >= here {
-                both.insert(id);
+                both.push(id);
                 either += state.messages;
                 first_block = first_block.min(state.first_block);
                 last_block = last_block.max(state.last_block);
@@ -100,19 +133,24 @@ impl FileStore {
     /// Counts the messages of these subjects in these blocks.
     fn count_of(
         &mut self,
-        ids: &HashSet<SubjectId>,
+        ids: &[SubjectId],
         begin: usize,
         end: usize,
         seqs: std::ops::Range<u64>,
     ) -> Result<u64, StoreError> {
+        let is_meant = (ids.len() > LOOKUPS_MAX).then(|| {
+            let mut is_meant = vec![false; self.subjects.len() + self.subjects.dead()];
+            ids.iter().for_each(|id| is_meant[*id as usize] = true);
+            is_meant
+        });
         let mut messages = 0;
         for at in begin..end.min(self.blocks.len()) {
             let here = self.with_postings(at, |block, postings| {
                 let here = |seq: &u64| seqs.contains(seq) && block.holds(*seq);
-                if ids.len() > 1024 {
+                if let Some(is_meant) = &is_meant {
                     return postings
                         .all()
-                        .filter(|(id, seq)| ids.contains(id) && here(seq))
+                        .filter(|(id, seq)| is_meant.get(*id as usize) == Some(&true) && here(seq))
                         .count();
                 }
                 ids.iter().map(|id| postings.from(*id, seqs.start).filter(here).count()).sum()
