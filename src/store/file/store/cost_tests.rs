@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::base::fs::CrashFs;
-use crate::base::{Env, Rng};
+use crate::base::{Env, Rng, long_step};
 use crate::config::Secret;
 use crate::config::jetstream::StoreCipher;
 use crate::ds::generic_sublist::SimpleSublist;
@@ -190,4 +190,37 @@ fn a_list_of_matches_ends_with_a_truncation() {
     bucket.store.truncate(KEYS + 1, 1).unwrap();
     bucket.put(7);
     assert_eq!(next(&bucket, KEYS + 2), None);
+}
+
+#[test]
+fn a_count_near_the_end_visits_few_subjects() {
+    let (mut bucket, filter) = (Bucket::plain(), Filter::Pattern(b"k.>"));
+    let (pending, work) = long_step::measure(|| bucket.store.num_pending(KEYS - 9, filter, false));
+    assert_eq!(pending.unwrap(), (10, KEYS));
+    assert!(work < KEYS / 2, "{work}");
+}
+
+#[test]
+fn a_count_drops_the_subjects_that_a_limit_has_emptied() {
+    let (mut bucket, filter) = (Bucket::plain(), Filter::Pattern(b"k.>"));
+    bucket.get(KEYS - 1);
+    let config = StreamConfig { max_msgs: 500, ..bucket.store.config.clone() };
+    bucket.store.update_config(&config, 1).unwrap();
+    assert_eq!(bucket.store.num_pending(1, filter, false).unwrap(), (500, KEYS));
+    assert_eq!(bucket.store.subjects.dead(), 0);
+    (KEYS - 500..KEYS).for_each(|key| bucket.get(key));
+}
+
+#[test]
+fn many_subjects_on_both_sides_of_a_start_are_counted() {
+    let (mut store, filter) = (Bucket::plain().store, Filter::Pattern(b"a.*"));
+    let config = StreamConfig { max_msgs_per_subject: 2, ..store.config.clone() };
+    store.update_config(&config, 1).unwrap();
+    for n in 0..4000 {
+        let subject = format!("a.{}", n % 2000);
+        store
+            .store(NewMessage { subject: subject.as_bytes(), ..NewMessage::default() }, 1)
+            .unwrap();
+    }
+    assert_eq!(store.num_pending(KEYS + 1501, filter, false).unwrap().0, 2500);
 }

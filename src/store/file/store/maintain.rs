@@ -10,9 +10,12 @@ use crate::base::fs::OpenMode;
 use crate::base::long_step;
 use crate::model::FileStreamInfo;
 use crate::store::message;
-use crate::store::stream::StoreError;
+use crate::store::stream::{Filter, StoreError};
 use std::io;
 use std::path::{Path, PathBuf};
+
+/// Dropping this many subjects is a long step.
+const LONG_SHEDDING: usize = 128 * 1024;
 
 /// A point-in-time copy of a store's state, which can be written without borrowing the store.
 #[must_use]
@@ -93,10 +96,7 @@ impl FileStore {
         self.writing(|store| {
             store.spent = false;
             store.compact_blocks()?;
-            // Compacting the subjects renumbers their ids, which invalidates the postings.
-            if store.subjects.maintain() {
-                store.blocks.iter_mut().for_each(|block| block.postings.clear());
-            }
+            store.compact_subjects();
             let idle = std::mem::replace(&mut store.idle, store.reads);
             let last = store.blocks.len().saturating_sub(1);
             let unused = store.blocks.iter_mut().take(last).filter(|block| block.used <= idle);
@@ -108,6 +108,23 @@ impl FileStore {
             }
             Ok(())
         })
+    }
+
+    fn compact_subjects(&mut self) {
+        // Compacting the subjects renumbers their ids, which invalidates the postings.
+        if self.subjects.maintain() {
+            self.blocks.iter_mut().for_each(|block| block.postings.clear());
+        }
+    }
+
+    /// Drops the subjects without messages ahead of a query, if walking them would cost more than
+    /// making all postings again. The caller must hold no subject's id.
+    pub(super) fn shed_subjects(&mut self, filter: Filter<'_>) {
+        let dead = self.subjects.dead();
+        let walks = matches!(filter, Filter::Pattern(_) | Filter::Set(_));
+        if walks && dead as u64 > self.totals.messages {
+            long_step::run_if(dead >= LONG_SHEDDING, || self.compact_subjects());
+        }
     }
 
     /// Rewrites blocks that have lost more than half of their content, and removes empty ones.

@@ -338,6 +338,7 @@ impl StreamStore for FileStore {
         last_per_subject: bool,
     ) -> Result<(u64, u64), StoreError> {
         self.check_open()?;
+        self.shed_subjects(filter);
         Ok((self.count(seq, filter, last_per_subject)?.messages, self.totals.last_seq))
     }
 
