@@ -6,6 +6,7 @@
 //! ```text
 //! buckets.rs, streams.rs, consumers.rs, acks.rs   the shapes
 //! heavy.rs, copies.rs, assets.rs, logins.rs
+//! queries.rs
 //! setup.rs, operator.rs                           the configuration of their servers
 //! run.rs                                          waits for the servers, and measures
 //! publish.rs, read.rs                             the steps that shapes are made of
@@ -21,6 +22,7 @@ mod heavy;
 mod logins;
 mod operator;
 mod publish;
+mod queries;
 mod read;
 mod run;
 pub mod setup;
@@ -92,6 +94,7 @@ pub fn scenarios(args: &Args) -> Vec<Scenario> {
     let all = [
         buckets::SHAPES,
         streams::SHAPES,
+        queries::SHAPES,
         heavy::SHAPES,
         copies::SHAPES,
         consumers::SHAPES,
