@@ -7,6 +7,7 @@
 //! buckets.rs, streams.rs, consumers.rs, acks.rs   the shapes
 //! heavy.rs, copies.rs, assets.rs, logins.rs
 //! queries.rs
+//! subscribers.rs
 //! setup.rs, operator.rs                           the configuration of their servers
 //! run.rs                                          waits for the servers, and measures
 //! publish.rs, read.rs                             the steps that shapes are made of
@@ -27,6 +28,7 @@ mod read;
 mod run;
 pub mod setup;
 mod streams;
+mod subscribers;
 pub mod table;
 
 use crate::Result;
@@ -101,6 +103,7 @@ pub fn scenarios(args: &Args) -> Vec<Scenario> {
         acks::SHAPES,
         assets::SHAPES,
         logins::SHAPES,
+        subscribers::SHAPES,
     ];
     let scenario = |shape: Shape| {
         let size = if args.large { shape.large? } else { shape.size };

@@ -20,6 +20,8 @@ pub enum Feature {
     SlowDiskAlways,
     /// As many JWT accounts as the size says.
     Operator,
+    /// As many accounts that import a stream.
+    Importers,
     Tls,
     LeafNodes,
     Mqtt,
@@ -33,7 +35,7 @@ pub struct Setup {
 }
 
 /// Clients without a login remain in the global account.
-const SYSTEM: &str = "accounts { '$SYS' { users: [{ user: system, password: system }] } }\n";
+const SYSTEM: &str = "'$SYS' { users: [{ user: system, password: system }] }\n";
 
 impl Setup {
     pub fn sync_delay(self) -> Option<Duration> {
@@ -65,6 +67,7 @@ impl Setup {
                 target.jwt = Some(operator::user(0));
                 return Ok(text + &operator::configure(folder, self.size)?);
             }
+            Feature::Importers => return Ok(text + &importers(self.size)),
             Feature::Tls => {
                 let (block, client) = settings::tls(folder)?;
                 target.tls = Some(client);
@@ -76,8 +79,21 @@ impl Setup {
             Feature::Mqtt => text += &format!("mqtt {{ listen: '{edge}' }}\n"),
             _ => {}
         }
-        Ok(text + SYSTEM)
+        Ok(format!("{text}accounts {{ {SYSTEM} }}\n"))
     }
+}
+
+/// Clients without a login are in the exporting account.
+fn importers(count: u64) -> String {
+    let tenant = |n| {
+        format!(
+            "T{n} {{ users: [{{ user: tenant{n}, password: tenant }}], \
+             imports: [{{ stream: {{ account: MAIN, subject: 'tenant.{n}.>' }} }}] }}\n"
+        )
+    };
+    let tenants: String = (0..count).map(tenant).collect();
+    let main = "jetstream: enabled, users: [{ user: main }], exports: [{ stream: 'tenant.>' }]";
+    format!("no_auth_user: main\naccounts {{ {SYSTEM}{tenants}MAIN {{ {main} }} }}\n")
 }
 
 /// The same server, for a user of the system account.
