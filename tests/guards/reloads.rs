@@ -1,4 +1,4 @@
-//! A reload brings no import back that an update of a JWT has ended meanwhile.
+//! Imports that come and go with a reload.
 
 use crate::kit::jwt::Key;
 use crate::kit::{Client, Server, eventually};
@@ -66,5 +66,36 @@ fn an_export_that_is_withdrawn_during_a_reload_stays_so() {
         exporter.publish("e.0", "", "", "private");
         exporter.flush();
         assert!(importer.drain(sid).is_empty());
+    }
+}
+
+#[test]
+fn a_push_consumer_follows_the_imports_of_its_deliver_subject() {
+    let accounts = |imports: &str| {
+        format!(
+            "jetstream {{ store_dir: '<store>' }}
+            accounts {{
+                A {{ users: [{{user: a, password: a}}], jetstream: on, exports: [{{stream: d}}] }}
+                B {{ users: [{{user: b, password: b}}], imports: [{imports}] }}
+            }}"
+        )
+    };
+    let server = Server::start(&accounts(""));
+    let (mut owner, mut reader) = (server.client("a"), server.client("b"));
+    owner.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    let config = json!({"durable_name": "C", "deliver_subject": "d"});
+    owner.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
+    let sid = reader.subscribe("d");
+    reader.flush();
+    for round in 0..2 {
+        owner.request("S", "", round.to_string());
+        server.configure(&accounts("{stream: {account: A, subject: d}}"));
+        server.signal(Signal::HUP);
+        assert_eq!(reader.next(sid).json(), round);
+        server.configure(&accounts(""));
+        server.signal(Signal::HUP);
+        eventually("the consumer is unbound", || {
+            (owner.api_ok("CONSUMER.INFO.S.C", &Value::Null)["push_bound"] != true).then_some(())
+        });
     }
 }

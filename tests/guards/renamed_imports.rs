@@ -52,3 +52,15 @@ fn a_long_request_does_not_lose_the_end_of_the_exported_subject() {
     leaf.flush();
     assert_eq!(exporter.next(sid).subject.len(), "orders.one.read".len());
 }
+
+#[test]
+fn every_spelling_of_a_placeholder_reaches_a_literal_subscription() {
+    for to in ["x.$1", "x.$01", "x.$+1", "x.{{wildcard(1)}}"] {
+        let server = Server::start(&accounts("stream", "e.*", to));
+        let (mut importer, mut exporter) = (server.client("a"), server.client("b"));
+        let sid = importer.subscribe("x.a");
+        importer.flush();
+        exporter.publish("e.a", "", "", "");
+        assert_eq!(importer.next(sid).subject, "x.a");
+    }
+}

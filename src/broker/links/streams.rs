@@ -240,15 +240,29 @@ pub(super) fn replace(
     for (streams, are_new) in [(before, false), (now, true)] {
         for StreamImport { exporter, importer } in streams {
             let Some(exporter) = exporter.upgrade() else { continue };
-            let (_, new) = concerned.entry(exporter.id).or_insert((exporter, Vec::new()));
-            new.extend(are_new.then_some(importer));
+            let (_, old, new) =
+                concerned.entry(exporter.id).or_insert((exporter, Vec::new(), Vec::new()));
+            let list = if are_new { new } else { old };
+            list.push(importer);
         }
     }
-    for (exporter, new) in concerned.into_values() {
+    for (exporter, old, new) in concerned.into_values() {
         replace_importer(&exporter, account, &new);
+        if !old.iter().map(|it| it.id).eq(new.iter().map(|it| it.id)) {
+            tell_watchers(&exporter, [old, new].concat());
+        }
     }
     // The new imports came first, so that interest which stays is never withdrawn.
     before.iter().for_each(|import| import.importer.shadows.end());
+}
+
+/// Has push consumers look for their subscribers again if these imports cover their deliver subjects.
+fn tell_watchers(exporter: &Account, changed: Vec<&Importer>) {
+    let changed = BySubject::new(changed, |one| &one.subjects.there);
+    exporter.sublist.note_changed_importers(|watched| {
+        let mut candidates = changed.candidates(Relation::Covers, watched);
+        candidates.any(|one| subject::matches(watched, one.subjects.there.as_bytes()))
+    });
 }
 
 /// Replaces what `account` imports from `exporter`.

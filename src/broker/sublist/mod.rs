@@ -215,6 +215,12 @@ impl Sublist {
         index.watches.add(subject, queue, interest, watcher);
     }
 
+    /// Calls [`Watcher::importers_changed`] for the subjects that are `concerned`.
+    pub(in crate::broker) fn note_changed_importers(&self, concerned: impl Fn(&[u8]) -> bool) {
+        let watchers = self.index.read().watches.watchers(concerned);
+        watchers.iter().filter_map(Weak::upgrade).for_each(|it| it.importers_changed());
+    }
+
     /// Whether anything matches the literal `subject`.
     pub fn has_interest(&self, subject: &[u8]) -> bool {
         let (plain, groups) = self.num_interest(subject);

@@ -10,6 +10,9 @@ use std::sync::Weak;
 pub trait Watcher: Send + Sync + fmt::Debug {
     /// Called under the sublist's lock, before the change is visible to others.
     fn changed(&self);
+
+    /// Called without a lock, after an import of the subject has come or gone.
+    fn importers_changed(&self) {}
 }
 
 /// The watches of a sublist. Most have none.
@@ -23,6 +26,10 @@ struct Watched(Box<[u8]>);
 impl Watched {
     fn new(subject: &[u8], queue: &[u8]) -> Self {
         Self(if queue.is_empty() { subject.into() } else { [subject, b" ", queue].concat().into() })
+    }
+
+    fn subject(&self) -> &[u8] {
+        self.0.split(|byte| *byte == b' ').next().unwrap_or_default()
     }
 }
 
@@ -66,6 +73,13 @@ impl Watches {
             watch.watchers.reserve(watch.watchers.len());
         }
         watch.watchers.push(watcher);
+    }
+
+    /// The watchers of the subjects that are `concerned`, by subject.
+    pub(super) fn watchers(&self, concerned: impl Fn(&[u8]) -> bool) -> Vec<Weak<dyn Watcher>> {
+        let mut found: Vec<_> = self.0.iter().filter(|(key, _)| concerned(key.subject())).collect();
+        found.sort_unstable_by(|(one, _), (other, _)| one.0.cmp(&other.0));
+        found.into_iter().flat_map(|(_, watch)| watch.watchers.iter().cloned()).collect()
     }
 
     /// Tells the watchers if the interest has changed, or removes the watch if none is left.

@@ -35,6 +35,8 @@ pub struct InterestWatch {
     importers: Box<[(Weak<Account>, Vec<u8>)]>,
     /// A timer is set since the consumer last looked, so further changes need none.
     is_armed: AtomicBool,
+    /// `importers` is no longer right, after a reload or since an account was loaded.
+    is_outdated: AtomicBool,
 }
 
 impl Watcher for InterestWatch {
@@ -44,6 +46,11 @@ impl Watcher for InterestWatch {
         }
         let at = self.ctx.hub.env.clock().now().after(BOUND_AFTER);
         self.ctx.deadlines.set(self.consumer.clone(), at);
+    }
+
+    fn importers_changed(&self) {
+        self.is_outdated.store(true, Ordering::SeqCst);
+        self.changed();
     }
 }
 
@@ -97,6 +104,9 @@ impl Consumer {
         let (subject, group) = (config.deliver_subject.as_bytes(), config.deliver_group.as_bytes());
         let watch = state.listeners.get_or_insert_with(|| self.watch(subject, group));
         watch.is_armed.store(false, Ordering::SeqCst);
+        if watch.is_outdated.load(Ordering::SeqCst) {
+            *watch = self.watch(subject, group);
+        }
         let is_imported = |(account, subject): &(Weak<Account>, Vec<u8>)| {
             account.upgrade().is_some_and(|account| account.sublist.has_exactly(subject, group))
         };
@@ -116,10 +126,17 @@ impl Consumer {
             ctx: self.ctx.clone(),
             importers: importers.iter().map(weak).collect(),
             is_armed: AtomicBool::new(false),
+            is_outdated: AtomicBool::new(false),
         });
         let imported = importers.iter().map(|(account, subject)| (account, &subject[..]));
         for (account, subject) in imported.chain([(&self.account, subject)]) {
             account.sublist.watch(subject, group, Arc::<InterestWatch>::downgrade(&watch));
+        }
+        // Nobody tells of an import that came before the watch was in place.
+        let by_id = |(account, subject): (Arc<Account>, Vec<u8>)| (account.id, subject);
+        let now = self.account.importers_of(subject);
+        if !now.into_iter().map(by_id).eq(importers.into_iter().map(by_id)) {
+            watch.importers_changed();
         }
         watch
     }

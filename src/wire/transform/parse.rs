@@ -202,6 +202,8 @@ pub fn untokenize(destination: &str) -> (String, Vec<&str>) {
 fn is_place_holder(token: &str) -> bool {
     match token.as_bytes() {
         [b'$', b'1'..=b'9', ..] => true,
+        // A transform also reads `$01` and `$+1` as numbers.
+        [b'$', ..] => token[1..].parse::<u32>().is_ok_and(|number| number > 0),
         _ => arguments(token, FUNCTIONS[0].1)
             .is_some_and(|args| !args.is_empty() && !args.contains(',')),
     }
