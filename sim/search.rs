@@ -94,7 +94,14 @@ pub fn compare(seed: u64) -> bool {
 pub fn known_seeds() -> bool {
     let seeds = KNOWN.lines().filter_map(|line| line.split('#').next()?.trim().parse().ok());
     let jobs = nats_server::base::container::cores(&Env::os()) as u64;
-    search(seeds, &Limits { jobs, seconds: None, stops_at_failure: false })
+    // Without optimisation a seed can take half a minute, so CI runs another third each day.
+    let part =
+        std::env::var("SIM_PART").map(|it| it.parse::<usize>().expect("SIM_PART is a number"));
+    let (first, step) = part.map_or((0, 1), |part| (part % 3, 3));
+    search(
+        seeds.skip(first).step_by(step),
+        &Limits { jobs, seconds: None, stops_at_failure: false },
+    )
 }
 
 /// Prints each failure, and then the totals. Returns whether all runs were clean.
