@@ -6,8 +6,7 @@
 //! ```text
 //! buckets.rs, streams.rs, consumers.rs, acks.rs   the shapes
 //! heavy.rs, copies.rs, assets.rs, logins.rs
-//! queries.rs
-//! subscribers.rs
+//! queries.rs, subscribers.rs
 //! setup.rs, operator.rs                           the configuration of their servers
 //! run.rs                                          waits for the servers, and measures
 //! publish.rs, read.rs                             the steps that shapes are made of
