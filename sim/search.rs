@@ -96,7 +96,7 @@ pub fn known_seeds() -> bool {
     let jobs = nats_server::base::container::cores(&Env::os()) as u64;
     // Without optimisation a seed can take half a minute, so CI runs another third each day.
     let part =
-        std::env::var("SIM_PART").map(|it| it.parse::<usize>().expect("SIM_PART is a number"));
+        Env::os().var("SIM_PART").map(|it| it.parse::<usize>().expect("SIM_PART is a number"));
     let (first, step) = part.map_or((0, 1), |part| (part % 3, 3));
     search(
         seeds.skip(first).step_by(step),
