@@ -17,7 +17,6 @@ use crate::base::Rng;
 use crate::base::limits::{
     CACHED_SUBJECT_MAX, CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS, MAX_TRANSFORMED_SUBJECT,
 };
-use crate::ds::overlap::Relation;
 use crate::wire::line::Arg;
 use crate::wire::subject;
 use std::rc::Rc;
@@ -380,14 +379,9 @@ pub(super) fn fill_for(
     let mut builder = Builder::new(matched, scope, subject, queues);
     let mut free_tail = scope.account.sublist.collect_family(subject, &mut builder);
     // A return path leads past the checks of the subject behind it, so none crosses an import.
-    if scope.importers != Importers::Nobody
-        && !subject::is_gateway_reply(subject)
-        && let Some(importers) = scope.account.links.importers()
-    {
-        free_tail = 0;
-        for importer in importers.candidates(Relation::Covers, subject) {
-            if importer.may_be_wanted()
-                && let Some(as_subject) = importer.subjects.seen(subject)
+    if scope.importers != Importers::Nobody && !subject::is_gateway_reply(subject) {
+        let has_importers = scope.account.links.visit_importers(subject, |importer| {
+            if let Some(as_subject) = importer.subjects.seen(subject)
                 && let Some(account) = importer.account.upgrade()
                 && is_deliverable(&as_subject)
                 && !subject::is_gateway_reply(&as_subject)
@@ -397,6 +391,9 @@ pub(super) fn fill_for(
                 builder.import(importer, &as_subject);
                 account.sublist.collect(&as_subject, &mut builder);
             }
+        });
+        if has_importers {
+            free_tail = 0;
         }
     }
     let guessed = builder.guessed;

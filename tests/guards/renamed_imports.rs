@@ -1,6 +1,6 @@
 //! An import that renames subjects stays within its export.
 
-use crate::kit::{Client, Server, free_port};
+use crate::kit::{Client, Server, cluster, eventually, free_port};
 use serde_json::json;
 
 /// B exports `subject` as a `kind`, and A imports it as `to`.
@@ -63,4 +63,15 @@ fn every_spelling_of_a_placeholder_reaches_a_literal_subscription() {
         exporter.publish("e.a", "", "", "");
         assert_eq!(importer.next(sid).subject, "x.a");
     }
+}
+
+#[test]
+fn rotated_placeholders_reach_a_subscriber_on_another_server() {
+    let servers = cluster(2, &accounts("stream", "e.*.*.*", "x.$2.$3.$1"));
+    let (mut importer, mut exporter) = (servers[0].client("a"), servers[1].client("b"));
+    let sid = importer.subscribe("x.b.c.a");
+    eventually("the imported message", || {
+        exporter.publish("e.a.b.c", "", "", "");
+        importer.drain(sid).pop()
+    });
 }

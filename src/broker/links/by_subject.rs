@@ -27,7 +27,7 @@ impl<T> BySubject<T> {
     }
 
     /// Those that may be in that relation to `subject`, in the order of the list.
-    pub(in crate::broker) fn candidates(
+    pub(super) fn candidates(
         &self,
         relation: Relation,
         subject: &[u8],

@@ -4,6 +4,7 @@
 //! streams.rs   messages of one account that subscribers of another get
 //! shadows.rs   the interest of those subscribers in the exporting account
 //! by_subject.rs   the stream imports that concern a subject
+//! demand.rs    those of them that have subscribers for it
 //! shared.rs    imports that both sides of a leaf connection have
 //! relay.rs     requests to services of other accounts, and their answers
 //! owed.rs      pending responses
@@ -16,6 +17,7 @@
 //! (`config::accounts`), so every import names an export that allows it.
 
 mod by_subject;
+mod demand;
 mod latency;
 mod owed;
 mod relay;
@@ -52,8 +54,9 @@ pub struct Links {
     exports: ArcSwap<Exports>,
     /// What the account imports, for monitoring.
     imports: ArcSwap<Vec<Import>>,
-    /// Accounts that import streams from this one. Most accounts have none.
+    /// Accounts that import streams from this one, by their numbers in `demand`. Most accounts have none.
     importers: ArcSwapOption<BySubject<Importer>>,
+    demand: Arc<demand::Demand>,
     /// Whether one of them has ever imported a service of this account on the same subjects.
     has_two_way_importer: AtomicBool,
     /// Created with the first import of a service, or with the first request from another account.

@@ -11,8 +11,6 @@ use super::super::sub::Subscription;
 use super::{ImportId, is_jetstream_local};
 use crate::base::limits::{SHADOW_BYTES, SHADOW_BYTES_PER_SUB};
 use crate::base::lock::{Mutex, Rank};
-use crate::base::long_step;
-use crate::config::accounts::ImportedSubjects;
 use crate::wire::subject::{LOOP_DETECTION, has_wildcard, token_count};
 use hashbrown::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,11 +26,13 @@ const SHARED_TOKENS: usize = 4;
 pub(super) struct Budget {
     account: Weak<Account>,
     used: AtomicUsize,
+    /// The subscriptions that they list in the exporters' demand.
+    pub listed: Arc<AtomicUsize>,
 }
 
 impl Budget {
     pub(super) fn new(account: &Arc<Account>) -> Self {
-        Self { account: Arc::downgrade(account), used: AtomicUsize::new(0) }
+        Self { account: Arc::downgrade(account), used: AtomicUsize::new(0), listed: Arc::default() }
     }
 
     /// The account, if it has no room for another shadow.
@@ -47,7 +47,6 @@ impl Budget {
 #[derive(Debug)]
 pub(super) struct Shadows {
     id: ImportId,
-    subjects: Arc<ImportedSubjects>,
     budget: Arc<Budget>,
     counted: Mutex<Counted>,
 }
@@ -96,19 +95,18 @@ impl Counted {
 }
 
 impl Shadows {
-    pub(super) fn new(id: ImportId, subjects: Arc<ImportedSubjects>, budget: Arc<Budget>) -> Self {
-        Self { id, subjects, budget, counted: Mutex::new(Rank::Sublist, Counted::default()) }
+    pub(super) fn new(id: ImportId, budget: Arc<Budget>) -> Self {
+        Self { id, budget, counted: Mutex::new(Rank::Sublist, Counted::default()) }
     }
 
-    /// Announces or withdraws the interest of `sub`, so that it agrees with its present state.
-    pub(super) fn update(&self, sub: &Arc<Subscription>, exists: bool) {
+    /// Announces or withdraws the interest of `sub` in the exporter's `subject`, so that it agrees with
+    /// its present state.
+    pub(super) fn update(&self, sub: &Arc<Subscription>, subject: Vec<u8>, exists: bool) {
         // Other servers announce the interest of their own subscribers in the exporter themselves. A
         // hub cannot, since it shares only the importing account.
         if !matches!(sub.kind(), Kind::Client | Kind::Leaf | Kind::Hub) {
             return;
         }
-        long_step::count(1);
-        let Some(subject) = self.subjects.wanted(sub.subject()) else { return };
         // The exporter's leaf nodes would take it for a loop, and close their connections.
         if subject.starts_with(LOOP_DETECTION) {
             return;

@@ -1,26 +1,28 @@
 //! Streams that accounts import.
 //!
 //! A message reaches the importing account's subscribers directly: the match cache asks for the
-//! subscriptions of every importer along with the publisher's own account. So an import costs a
+//! subscriptions of importers (`demand`) along with the publisher's own account. So an import costs a
 //! publisher nothing but its deliveries. In return, a subscription in the importing account makes
 //! the exporter's cached results stale if an import may concern it.
 
 use super::super::account::Account;
 use super::super::interest::Interest;
+use super::super::kind::Kind;
 use super::super::service::Arrival;
 use super::super::sub::Subscription;
 use super::super::sublist::Sublist;
 use super::by_subject::BySubject;
+use super::demand::ImportDemand;
 use super::relay::Relay;
 use super::shadows::{Budget, Shadows};
-use super::{ImportId, request_info};
+use super::{ImportId, Links, request_info};
 use crate::base::long_step;
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::ds::overlap::Relation;
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 /// An account that imports a stream.
@@ -30,22 +32,25 @@ pub(in super::super) struct Importer {
     pub id: ImportId,
     pub subjects: Arc<ImportedSubjects>,
     shadows: Arc<Shadows>,
-    was_wanted: Arc<AtomicBool>,
+    demand: Arc<ImportDemand>,
 }
 
-impl Importer {
-    /// False until a subscription overlaps the import, so that idle importers cost a publisher little.
-    pub fn may_be_wanted(&self) -> bool {
-        self.was_wanted.load(Ordering::Acquire)
-    }
-
-    fn note_wanted(&self) {
-        self.was_wanted.store(true, Ordering::Release);
-    }
-
-    fn overlaps(&self, subject: &[u8]) -> bool {
-        long_step::count(1);
-        subject::collide(subject, self.subjects.here.as_bytes())
+impl Links {
+    /// Visits the importers that may have a subscriber for this literal subject, in a fixed order.
+    /// Returns whether the account has any importers.
+    pub(in super::super) fn visit_importers(
+        &self,
+        subject: &[u8],
+        mut visit: impl FnMut(&Importer),
+    ) -> bool {
+        // The list comes first, since it keeps its imports in the demand.
+        let Some(importers) = &*self.importers.load() else { return false };
+        for number in self.demand.find(subject) {
+            if let Ok(at) = importers.all().binary_search_by_key(&number, |it| it.demand.number) {
+                visit(&importers.all()[at]);
+            }
+        }
+        true
     }
 }
 
@@ -65,9 +70,11 @@ impl StreamImport {
     ) -> Result<Self, TransformError> {
         let id = ImportId::new(import, &import.account);
         let subjects = Arc::new(ImportedSubjects::new(import)?);
-        let shadows = Arc::new(Shadows::new(id, subjects.clone(), budget.clone()));
+        let shadows = Arc::new(Shadows::new(id, budget.clone()));
+        let demand =
+            Arc::new(ImportDemand::new(exporter.links.demand.clone(), budget.listed.clone()));
         let account = Arc::downgrade(account);
-        let importer = Importer { account, id, subjects, shadows, was_wanted: Arc::default() };
+        let importer = Importer { account, id, subjects, shadows, demand };
         Ok(Self { exporter: Arc::downgrade(exporter), importer })
     }
 
@@ -94,42 +101,45 @@ impl Exporters {
         }
     }
 
-    /// Announces to other servers the interest that changed subscriptions have in exporting
-    /// accounts.
-    pub fn tell<'a>(&self, changes: impl Iterator<Item = (&'a Arc<Subscription>, bool)>) {
+    /// The imports that may deliver to `sub`, each with the exporter's subjects that it wants.
+    fn sources_of(&self, sub: &Subscription) -> impl Iterator<Item = (&StreamImport, Vec<u8>)> {
+        // Routes and gateways get the exporter's message, unless a queue group falls back on a route.
+        let may_get = match sub.kind() {
+            Kind::Client | Kind::Leaf | Kind::Hub => true,
+            Kind::Route => !sub.queue().is_empty(),
+            Kind::Gateway | Kind::Internal => false,
+        };
+        let candidates =
+            may_get.then(|| self.streams.candidates(Relation::Overlaps, sub.subject()));
+        candidates.into_iter().flatten().filter_map(|import| {
+            long_step::count(1);
+            Some((import, import.importer.subjects.wanted(sub.subject())?))
+        })
+    }
+
+    /// Lets publishers find subscriptions that are about to be added.
+    pub fn prepare<'a>(&self, subs: impl Iterator<Item = &'a Arc<Subscription>>) {
+        for sub in subs {
+            for (import, wanted) in self.sources_of(sub) {
+                import.importer.demand.add(&wanted, Arc::as_ptr(sub).addr());
+            }
+        }
+    }
+
+    /// Tells the exporters, and other servers, of subscriptions that were added or removed.
+    pub fn update<'a>(&self, changes: impl Iterator<Item = (&'a Arc<Subscription>, bool)>) {
         for (sub, comes) in changes {
-            for import in self.streams.candidates(Relation::Overlaps, sub.subject()) {
-                import.importer.shadows.update(sub, comes);
-            }
-        }
-    }
-
-    /// Lets publishers find subscriptions to these subjects; see [`Importer::may_be_wanted`].
-    pub fn note_wanted<'a>(&self, subjects: impl Iterator<Item = &'a [u8]>) {
-        for subject in subjects {
-            for StreamImport { importer, .. } in
-                self.streams.candidates(Relation::Overlaps, subject)
-            {
-                if !importer.may_be_wanted() && importer.overlaps(subject) {
-                    importer.note_wanted();
+            for (StreamImport { exporter, importer }, wanted) in self.sources_of(sub) {
+                // Again, since the imports may have been replaced while the subscription was added.
+                match comes {
+                    true => importer.demand.add(&wanted, Arc::as_ptr(sub).addr()),
+                    false => importer.demand.remove(&wanted, Arc::as_ptr(sub).addr()),
                 }
-            }
-        }
-    }
-
-    /// Invalidates the match caches of exporters whose streams overlap the `changed` subjects.
-    pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]>) {
-        for subject in changed {
-            for StreamImport { exporter, importer } in
-                self.streams.candidates(Relation::Overlaps, subject)
-            {
-                if importer.overlaps(subject)
-                    && let Some(exporter) = exporter.upgrade()
-                {
-                    // The imports may have been replaced while the subscription was added.
-                    importer.note_wanted();
+                // Before the announcement, or a peer's first message could meet a stale cached match.
+                if let Some(exporter) = exporter.upgrade() {
                     exporter.sublist.invalidate();
                 }
+                importer.shadows.update(sub, wanted, comes);
             }
         }
     }
@@ -180,10 +190,9 @@ impl Account {
 
     /// Takes into account that the leaf connection with these subscriptions applies other imports
     /// itself than before.
-    pub fn recount_imported<'a>(&self, subs: impl Iterator<Item = &'a Arc<Subscription>> + Clone) {
+    pub fn recount_imported<'a>(&self, subs: impl Iterator<Item = &'a Arc<Subscription>>) {
         if let Some(exporters) = self.sublist.exporters() {
-            exporters.invalidate(subs.clone().map(|sub| sub.subject()));
-            exporters.tell(subs.map(|sub| (sub, true)));
+            exporters.update(subs.map(|sub| (sub, true)));
         }
     }
 
@@ -221,7 +230,7 @@ pub(super) fn replace(
 ) {
     // The old imports deliver until they are replaced, but learn of no more subscriptions.
     for old in account.sublist.exporters().iter().flat_map(|all| all.streams.all()) {
-        old.importer.note_wanted();
+        old.importer.demand.widen(old.there().as_bytes());
     }
     let streams = BySubject::new(streams, |import| &import.importer.subjects.here);
     let exporters = (!streams.all().is_empty() || relay.is_some())
@@ -230,9 +239,7 @@ pub(super) fn replace(
     let before = account.sublist.set_exporters(exporters);
     let now = account.sublist.exporters();
     if let Some(now) = now.as_ref().filter(|now| !now.streams.all().is_empty()) {
-        let subs = account.sublist.all();
-        now.note_wanted(subs.iter().map(|sub| sub.subject()));
-        now.tell(subs.iter().map(|sub| (sub, true)));
+        now.update(account.sublist.all().iter().map(|sub| (sub, true)));
     }
     let [before, now] =
         [&before, &now].map(|all| all.as_ref().map_or(&[][..], |all| all.streams.all()));
@@ -272,7 +279,8 @@ fn replace_importer(exporter: &Account, account: &Arc<Account>, new: &[&Importer
             other.account.strong_count() > 0
                 && !std::ptr::eq(other.account.as_ptr(), Arc::as_ptr(account))
         });
-        let all: Vec<_> = others.chain(new.iter().copied()).cloned().collect();
+        let mut all: Vec<_> = others.chain(new.iter().copied()).cloned().collect();
+        all.sort_by_key(|one| one.demand.number);
         (!all.is_empty()).then(|| Arc::new(BySubject::new(all, |one| &one.subjects.there)))
     });
     exporter.sublist.invalidate();

@@ -74,7 +74,7 @@ impl Sublist {
         if !changes.is_empty()
             && let Some(exporters) = &*self.exporters.load()
         {
-            exporters.note_wanted(changes.iter().filter(|it| it.comes).map(|it| it.sub.subject()));
+            exporters.prepare(changes.iter().filter(|it| it.comes).map(|it| &it.sub));
         }
         for some in changes.chunks(CHANGES_PER_HOLD) {
             long_step::count(some.len());
@@ -104,10 +104,9 @@ impl Sublist {
             self.stats.removes.fetch_add(removed, Ordering::Relaxed);
         }
         if changed && let Some(exporters) = &*self.exporters.load() {
-            exporters.invalidate(changes.iter().map(|change| change.sub.subject()));
+            exporters.update(changes.iter().map(|change| (&change.sub, change.comes)));
             let gone = changes.iter().filter(|change| !change.comes);
             exporters.lost_interest(self, gone.map(|change| change.sub.subject()));
-            exporters.tell(changes.iter().map(|change| (&change.sub, change.comes)));
         }
         for interest in interests {
             interest.announce(changes.iter().filter_map(|change| interest.key(&change.sub)));

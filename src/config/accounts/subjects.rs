@@ -55,8 +55,14 @@ impl ImportedSubjects {
                 Some(way.ok_or(TransformError::BadSubject)?)
             }
         };
+        let here = match (&import.kind, &transform) {
+            (ImportKind::Stream { .. }, Some(it)) => {
+                String::from_utf8_lossy(&it.results()).into_owned()
+            }
+            _ => untokenize(&here).0,
+        };
         // The export was checked against `there` as it is written, so a `$1` in it is no wildcard.
-        Ok(Self { there, here: untokenize(&here).0, transform, allow_trace })
+        Ok(Self { there, here, transform, allow_trace })
     }
 
     /// Maps the exporter's subject `published` to the importer's; `None` if it is not imported.
@@ -73,15 +79,13 @@ impl ImportedSubjects {
             return None;
         }
         // A queue group that is announced for more than it takes would draw messages from others.
-        let common = subject::intersection(pattern, here);
-        let pattern = common.as_deref().unwrap_or(pattern);
-        let narrow = subject::subset_match(pattern, here);
-        let back = self.transform.as_ref().filter(|_| narrow).and_then(Transform::reverse);
-        Some(match back.and_then(|back| whole(&back, pattern)) {
-            Some(wanted) => wanted,
-            None if narrow && self.there == self.here => pattern.to_vec(),
-            None => self.there.clone().into_bytes(),
-        })
+        let narrow =
+            subject::intersection(pattern, here).and_then(|common| match &self.transform {
+                Some(transform) => Some(transform.sources_of(&common))
+                    .filter(|it| it.len() <= MAX_TRANSFORMED_SUBJECT),
+                None => (self.there == self.here).then_some(common),
+            });
+        Some(narrow.unwrap_or_else(|| self.there.clone().into_bytes()))
     }
 
     /// Maps the importer's request subject `asked` to the exporter's; `None` if that is too long,
@@ -110,4 +114,29 @@ fn whole(transform: &Transform, subject: &[u8]) -> Option<Vec<u8>> {
     // Strict transforms never use the RNG.
     let result = transform.apply(subject, &mut Rng::from_seed(0));
     (result.len() <= MAX_TRANSFORMED_SUBJECT).then_some(result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_subscription_wants_whatever_it_would_see(
+            to in r"((a|\$1a|\$0)\.)?(\$0?[123]\.){3,4}>", pattern in r"((a|b|\*|\*)\.){0,5}(a|\*|>|>)",
+        ) {
+            let kind = ImportKind::Stream { prefix: String::new(), allow_trace: false };
+            let import = Import { account: "A".into(), subject: "a.*.*.*.>".into(), to, kind };
+            let import = ImportedSubjects::new(&import).unwrap();
+            let wanted = import.wanted(pattern.as_bytes()).unwrap_or_default();
+            for bits in 0..16 {
+                let published = [4, 3, 2, 1, 0].map(|bit| ["a", "b"][bits >> bit & 1]).join(".");
+                let seen = import.seen(published.as_bytes()).unwrap();
+                if subject::matches(&seen, pattern.as_bytes()) {
+                    prop_assert!(subject::matches(published.as_bytes(), &wanted), "{published}");
+                }
+            }
+        }
+    }
 }

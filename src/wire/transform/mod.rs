@@ -215,6 +215,24 @@ impl Transform {
         tokens.join(".").into_bytes()
     }
 
+    /// A pattern that covers all subjects whose result matches `results`. Unlike
+    /// [`Transform::reverse`], it holds for any order of placeholders.
+    pub(crate) fn sources_of(&self, results: &[u8]) -> Vec<u8> {
+        let (mut source, mut results): (Vec<_>, _) =
+            (tokens(self.source.as_bytes()).collect(), tokens(results));
+        for part in &self.parts {
+            let (Some(rest), Some(token)) = (results.rest(), results.next()) else { break };
+            match part {
+                _ if token == b">" => break,
+                Part::Wildcard(at) if source[*at] == b"*" => source[*at] = token,
+                Part::Rest => source[self.source_tokens - 1] = rest,
+                Part::Literal(_) | Part::Wildcard(_) => {}
+                _ => break,
+            }
+        }
+        source.join(&subject::SEPARATOR)
+    }
+
     /// The source pattern.
     pub fn source(&self) -> &str {
         &self.source
