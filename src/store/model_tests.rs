@@ -410,7 +410,13 @@ impl Run {
                 | Step::SyncDeleted(_)
         );
         if !in_totals {
-            assert_eq!(named.len(), list.gone.len());
+            // A new limit evicts the oldest blocks without naming their messages.
+            let evicts_blocks = store.kind() == StorageType::File
+                && matches!(step, Step::Update(new) if new.max_msgs > 0 || new.max_bytes > 0);
+            let first_seq = store.fast_state().first_seq;
+            let is_evicted =
+                |seq: &&u64| evicts_blocks && **seq < first_seq && !named.contains_key(seq);
+            assert!(list.gone.keys().skip_while(is_evicted).eq(named.keys()));
         }
         list.stored.clear();
         list.gone.clear();

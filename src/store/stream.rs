@@ -209,7 +209,7 @@ impl Effects {
     }
 
     /// Sequences and subjects of the messages that were removed individually, in order. The totals
-    /// also include purged messages.
+    /// also include purged messages, and the blocks that a new limit has evicted.
     pub fn removed(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let mut start = 0;
         self.removed.iter().map(move |(seq, end)| {
@@ -221,13 +221,14 @@ impl Effects {
 
     /// Moves everything into `out` and keeps the emptied buffers of `out` for the next time.
     pub fn take_into(&mut self, out: &mut Self) {
-        /// Most bytes of the buffer for subjects that an idle stream keeps.
+        /// Most bytes of each buffer that an idle stream keeps.
         const KEPT: usize = 128 << 10;
         (out.messages, out.bytes) = (0, 0);
         out.expired.clear();
         out.removed.clear();
         out.subjects.clear();
         out.subjects.shrink_to(KEPT);
+        out.removed.shrink_to(KEPT / size_of::<(u64, usize)>());
         mem::swap(self, out);
     }
 }

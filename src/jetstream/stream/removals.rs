@@ -52,24 +52,24 @@ impl Removals {
         if gone == self.gone {
             return;
         }
-        let before = self.recent.len();
-        self.recent.extend(effects.removed().map(|(seq, subject)| (seq, Subject::from(subject))));
-        let recorded = (self.recent.len() - before) as u64;
-        self.bytes += effects.removed().map(|(_, subject)| subject.len() as u64).sum::<u64>();
-        if gone != self.gone.wrapping_add(recorded) {
-            // A purge does not report single messages, so consumers must recount.
-            self.first += self.recent.len() as u64 + 1;
-            (self.recent, self.bytes) = (VecDeque::new(), 0);
-        }
         let messages = store.last_seq().wrapping_sub(gone);
         let kept = REMEMBERED.max(self.recount.get().min(messages) / SHARE);
+        let recorded = effects.removed().count() as u64;
+        let is_whole = gone == std::mem::replace(&mut self.gone, gone).wrapping_add(recorded);
+        if !is_whole || recorded > kept {
+            // A purge does not report single messages, and too many do not fit, so consumers must recount.
+            self.first += self.recent.len() as u64 + recorded + 1;
+            (self.recent, self.bytes) = (VecDeque::new(), 0);
+            return;
+        }
+        self.recent.extend(effects.removed().map(|(seq, subject)| (seq, Subject::from(subject))));
+        self.bytes += effects.removed().map(|(_, subject)| subject.len() as u64).sum::<u64>();
         while (self.recent.len() as u64 > kept || self.bytes > kept * SUBJECT_BYTES)
             && let Some((_, subject)) = self.recent.pop_front()
         {
             self.bytes -= subject.len() as u64;
             self.first += 1;
         }
-        self.gone = gone;
     }
 
     /// Notes that a consumer has missed removals, and spent these units of work on a recount.
@@ -93,5 +93,32 @@ impl Removals {
         let skip = usize::try_from(from.checked_sub(self.first)?).ok()?;
         let known = gone == self.gone;
         known.then(|| self.recent.iter().skip(skip).map(|(seq, subject)| (*seq, &subject[..])))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Env;
+    use crate::model::{StorageType, StreamConfig};
+    use crate::store::memory::MemoryStore;
+    use crate::store::stream::NewMessage;
+
+    #[test]
+    fn a_mass_removal_causes_recounts_and_keeps_no_memory() {
+        let config =
+            StreamConfig { storage: StorageType::Memory, max_msgs: 1, ..StreamConfig::default() };
+        let mut store = MemoryStore::new(&Env::simulated(1), &config).unwrap();
+        let (mut removals, mut effects) = (Removals::new(&store), Effects::default());
+        for (count, listed) in [(20_000, None), (10, Some(10))] {
+            let from = removals.end();
+            for _ in 0..count {
+                store.store(NewMessage { subject: b"a", ..NewMessage::default() }, 1).unwrap();
+            }
+            store.take_effects(&mut effects);
+            removals.note(&effects, &store);
+            assert_eq!(removals.since(from, gone(&store)).map(Iterator::count), listed);
+            assert!(removals.recent.capacity() as u64 <= 2 * REMEMBERED);
+        }
     }
 }

@@ -84,7 +84,8 @@ impl FileStore {
         let len = block.append_message(new, seq, time_ns)?;
         block.ttls += u64::from(new.ttl_s > 0);
         let index = block.index;
-        self.subjects.add(new.subject, index, seq);
+        let subject = self.subjects.add(new.subject, index, seq);
+        self.blocks.back_mut().into_iter().for_each(|block| block.census.add(subject));
         let totals = &mut self.totals;
         if totals.messages == 0 {
             (totals.first_seq, totals.first_ns) = (seq, time_ns);

@@ -224,3 +224,25 @@ fn many_subjects_on_both_sides_of_a_start_are_counted() {
     }
     assert_eq!(store.num_pending(KEYS + 1501, filter, false).unwrap().0, 2500);
 }
+
+#[test]
+fn whole_blocks_of_few_subjects_go_unread() {
+    let mut bucket = Bucket::plain();
+    let config = StreamConfig { max_msgs_per_subject: 0, ..bucket.store.config.clone() };
+    bucket.store.purge().unwrap();
+    bucket.store.update_config(&config, 1).unwrap();
+    (0..KEYS).for_each(|n| bucket.put(n / 2000 * 10 + n % 10));
+    let read = bucket.reads(|Bucket { store, .. }| {
+        assert_eq!(store.purge_ex(Filter::All, 0, 6000).unwrap(), 4000);
+        store.update_config(&StreamConfig { max_msgs: 1000, ..config }, 1).unwrap();
+        store.maintain().unwrap();
+    });
+    assert!(read < STREAM_LEN / 4, "{read}");
+    for _ in 0..2 {
+        let counts = bucket.store.subjects_totals(Filter::All);
+        assert!(counts.into_iter().eq((40..50).map(|key| (subject(key).into_bytes(), 100))));
+        let state = bucket.store.filtered_state(0, Filter::Literal(b"k.40.v")).unwrap();
+        assert_eq!((state.first_seq, state.last_seq), (2 * KEYS - 999, 2 * KEYS - 9));
+        bucket.restart();
+    }
+}

@@ -134,13 +134,33 @@ impl FileStore {
         Ok(())
     }
 
+    /// The messages and bytes beyond which the oldest ones are removed.
+    fn totals_max(&self) -> [u64; 2] {
+        let evicts = self.config.discard == DiscardPolicy::Old;
+        [self.config.max_msgs, self.config.max_bytes]
+            .map(|max| limit(max).filter(|_| evicts).unwrap_or(u64::MAX))
+    }
+
+    /// Like [`FileStore::enforce_totals`] for new limits, which may evict whole blocks.
+    pub(super) fn enforce_new_totals(&mut self) -> Result<(), StoreError> {
+        let [max_msgs, max_bytes] = self.totals_max();
+        loop {
+            let at = self.block_of(self.totals.first_seq);
+            let is_spare =
+                self.blocks.get(at).filter(|block| block.messages > 0).is_some_and(|block| {
+                    self.totals.messages.saturating_sub(block.messages) >= max_msgs
+                        || self.totals.bytes.saturating_sub(block.bytes) >= max_bytes
+                });
+            if !is_spare {
+                return self.enforce_totals();
+            }
+            self.evict_block(at)?;
+        }
+    }
+
     /// Removes the oldest messages if the stream exceeds its limits on messages or bytes.
     pub(super) fn enforce_totals(&mut self) -> Result<(), StoreError> {
-        if self.config.discard != DiscardPolicy::Old {
-            return Ok(());
-        }
-        let max_msgs = limit(self.config.max_msgs).unwrap_or(u64::MAX);
-        let max_bytes = limit(self.config.max_bytes).unwrap_or(u64::MAX);
+        let [max_msgs, max_bytes] = self.totals_max();
         while self.totals.messages > max_msgs || self.totals.bytes > max_bytes {
             if !self.remove_one(self.totals.first_seq, RemovalReason::Full)? {
                 break;

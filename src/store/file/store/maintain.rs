@@ -3,6 +3,7 @@
 use super::super::hash::KeyedHash;
 use super::super::index;
 use super::super::layout;
+use super::census::Census;
 use super::disk::{FILE_MODE, gone};
 use super::{FileStore, Folder, SyncBatch};
 use crate::base::Env;
@@ -111,9 +112,12 @@ impl FileStore {
     }
 
     fn compact_subjects(&mut self) {
-        // Compacting the subjects renumbers their ids, which invalidates the postings.
+        // Compacting the subjects renumbers their ids, which invalidates postings and censuses.
         if self.subjects.maintain() {
-            self.blocks.iter_mut().for_each(|block| block.postings.clear());
+            for block in &mut self.blocks {
+                block.postings.clear();
+                block.census = Census::default();
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use super::super::record::{
 };
 use super::super::state::{BlockState, Gaps};
 use super::body::Body;
+use super::census::Census;
 use super::disk::Disk;
 use super::places::Places;
 use super::postings::Postings;
@@ -50,6 +51,8 @@ pub(super) struct MessageBlock {
     places: Places,
     /// Its messages by subject, loaded only while searches need them.
     pub postings: Cached<Postings>,
+    pub census: Census,
+    may_have_tombstones: bool,
 }
 
 impl MessageBlock {
@@ -67,6 +70,7 @@ impl MessageBlock {
         block.body.file = Some(file);
         block.places = Places::empty();
         block.body.open = true;
+        (block.census, block.may_have_tombstones) = (Census::empty(), false);
         Ok(block)
     }
 
@@ -92,6 +96,8 @@ impl MessageBlock {
             body: Body::new(state.index, written, packed),
             places: Places::default(),
             postings: Cached::default(),
+            census: Census::default(),
+            may_have_tombstones: true,
         }
     }
 
@@ -205,6 +211,7 @@ impl MessageBlock {
 
     /// Appends a tombstone for message `seq`, in this block or an earlier one.
     pub fn append_tombstone(&mut self, (seq, time_ns): Stamp) -> Result<(), StoreError> {
+        self.may_have_tombstones = true;
         append_tombstone(&mut self.body.tail, &self.hash, seq, time_ns)
             .map_err(|_| StoreError::TooLarge)?;
         Ok(())
@@ -328,6 +335,9 @@ impl MessageBlock {
     /// All tombstones of the block.
     pub fn tombstones(&mut self, disk: &mut Disk) -> Result<Vec<Stamp>, StoreError> {
         let mut found = Vec::new();
+        if !self.may_have_tombstones {
+            return Ok(found);
+        }
         self.body.scan(disk, |_, header| {
             if header.kind == Kind::Tombstone {
                 found.push((header.seq, header.time_ns));
@@ -361,6 +371,13 @@ impl MessageBlock {
             self.first.1 = Header::decode(bytes).map_or(0, |header| header.time_ns);
         }
         Ok(())
+    }
+
+    /// Counts all messages as removed.
+    pub fn remove_all(&mut self) {
+        (self.messages, self.bytes, self.compact) = (0, 0, false);
+        self.first = (self.last.0.saturating_add(1), 0);
+        self.deleted.clear();
     }
 
     /// Overwrites the record of message `seq` with random bytes and rewrites the file.
@@ -431,6 +448,7 @@ impl MessageBlock {
                 newest = (record.seq, record.time_ns);
             }
         }
+        self.may_have_tombstones |= !more.is_empty();
         for (seq, time_ns) in more {
             append_tombstone(&mut kept, &self.hash, *seq, *time_ns)
                 .map_err(|_| StoreError::TooLarge)?;

@@ -16,7 +16,7 @@
 //! | [`message_block`] | a block: its counts, its records |
 //! | [`body`], [`places`], [`disk`] | a block's bytes, where its records are, its file |
 //! | [`window`], [`pieces`] | the buffer for reads; the chunks of a compressed block |
-//! | [`postings`] | the messages of a block by subject |
+//! | [`postings`], [`census`] | the messages of a block by subject; their numbers |
 //!
 //! The indexes of blocks and their decompressed chunks are in the server's [`crate::base::cache`].
 //!
@@ -45,6 +45,7 @@
 
 mod append;
 mod body;
+mod census;
 #[cfg(test)]
 mod cost_tests;
 #[cfg(test)]

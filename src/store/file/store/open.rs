@@ -506,7 +506,7 @@ impl FileStore {
         } else if self.schedules.is_none() {
             self.read_schedules(0, now_ns)?;
         }
-        self.enforce_totals()?;
+        self.enforce_new_totals()?;
         if config.max_msgs_per_subject != before.max_msgs_per_subject {
             self.enforce_subjects()?;
         }

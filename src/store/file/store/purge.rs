@@ -122,7 +122,7 @@ impl FileStore {
         self.drop_index()?;
         // Remove whole blocks before `seq`, but never the last one.
         while self.blocks.len() > 1 && self.blocks.front().is_some_and(|b| b.last.0 < seq) {
-            self.forget_messages(0, u64::MAX)?;
+            self.forget_oldest_block(0)?;
             // The block's tombstones belong to blocks that are gone. Make their removal durable
             // before dropping the tombstones.
             self.needed_tombstones(0)?;
@@ -132,6 +132,17 @@ impl FileStore {
         self.advance_first_seq();
         self.flush_last()?;
         Ok(before - self.totals.messages)
+    }
+
+    /// Removes the oldest blocks while more than `keep` messages remain. Returns the number of theirs.
+    pub(super) fn purge_blocks(&mut self, keep: u64) -> Result<u64, StoreError> {
+        let mut left = self.totals.messages;
+        let spare = self.blocks.iter().filter(|block| block.messages > 0).take_while(|block| {
+            left = left.saturating_sub(block.messages);
+            left > keep
+        });
+        let end = spare.last().map_or(0, |block| block.last.0 + 1);
+        self.compact_to(end)
     }
 
     /// Removes the entries of a Raft log before `seq`, without syncing. A crash may therefore bring

@@ -95,7 +95,8 @@ impl FileStore {
             self.remove_spent(at)?;
         }
         if seq == self.totals.first_seq {
-            self.advance_first_seq();
+            // Many empty blocks may wait for maintenance.
+            self.find_first_seq(at);
         }
         self.effects.push_removed(seq, &self.subject);
         Ok(true)
@@ -123,12 +124,16 @@ impl FileStore {
         if let Some(schedules) = &mut self.schedules {
             schedules.remove(gone.seq);
         }
+        self.count_removed(1, gone.len);
+    }
+
+    fn count_removed(&mut self, messages: u64, bytes: u64) {
         self.dirty = true;
-        self.totals.messages = self.totals.messages.saturating_sub(1);
-        self.totals.bytes = self.totals.bytes.saturating_sub(gone.len);
-        self.effects.messages -= 1;
-        self.effects.bytes -= gone.len as i64;
-        self.count_dead(gone.len);
+        self.totals.messages = self.totals.messages.saturating_sub(messages);
+        self.totals.bytes = self.totals.bytes.saturating_sub(bytes);
+        self.effects.messages -= messages as i64;
+        self.effects.bytes -= bytes as i64;
+        self.count_dead(bytes);
     }
 
     /// Counts bytes of the files that belong to no message.
@@ -174,9 +179,47 @@ impl FileStore {
 
     /// Sets the first sequence to that of the first remaining message.
     pub(super) fn advance_first_seq(&mut self) {
-        let first = self.blocks.iter().find(|block| block.messages > 0).map(|block| block.first);
+        self.find_first_seq(0);
+    }
+
+    /// The same, if the blocks before `at` are empty.
+    fn find_first_seq(&mut self, at: usize) {
+        let first =
+            self.blocks.iter().skip(at).find(|block| block.messages > 0).map(|block| block.first);
         let next = if self.totals.last_seq == 0 { 0 } else { self.totals.last_seq + 1 };
         (self.totals.first_seq, self.totals.first_ns) = first.unwrap_or((next, 0));
+    }
+
+    /// Evicts all messages of the first block that has any. The effects report only the totals.
+    pub(super) fn evict_block(&mut self, at: usize) -> Result<(), StoreError> {
+        self.forget_oldest_block(at)?;
+        self.evicted = true;
+        self.spent |= self.leaves_spent;
+        if !self.leaves_spent {
+            self.remove_spent(at)?;
+        }
+        self.find_first_seq(at);
+        Ok(())
+    }
+
+    /// Like [`FileStore::forget_messages`], for all of a block that follows only empty ones.
+    pub(super) fn forget_oldest_block(&mut self, at: usize) -> Result<(), StoreError> {
+        let has_deadlines = !self.expiries.is_empty()
+            || self.proposals.iter().next().is_some()
+            || self.schedules.as_ref().is_some_and(|all| !all.is_empty());
+        let Some(block) = self.blocks.get_mut(at) else { return Ok(()) };
+        let Some(counts) = block.census.take(block.messages).filter(|_| !has_deadlines) else {
+            return self.forget_messages(at, u64::MAX).map(drop);
+        };
+        for (id, count) in counts {
+            self.subjects.remove_many(id, count);
+            let state = self.subjects.state_mut(id);
+            (state.first_seq, state.first_block) = (behind(block.last.0), block.index);
+        }
+        let (messages, bytes) = (block.messages, block.bytes);
+        block.remove_all();
+        self.count_removed(messages, bytes);
+        Ok(())
     }
 
     /// Removes a block's messages below `end` from the in-memory state, and returns their stamps.

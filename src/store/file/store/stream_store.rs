@@ -235,7 +235,11 @@ impl StreamStore for FileStore {
         if matches!(filter, Filter::All) {
             match (seq, keep) {
                 (0, 0) => return self.purge(),
-                (0, _) => {}
+                (0, _) => {
+                    return self.writing(|store| {
+                        Ok(store.purge_blocks(keep)? + store.purge_matching(filter, 0, keep)?)
+                    });
+                }
                 _ => return self.compact(seq),
             }
         }

@@ -11,6 +11,7 @@
 
 mod groups;
 mod order;
+mod signature;
 
 use crate::base::long_step;
 use crate::ds::generic_sublist::SimpleSublist;
@@ -227,6 +228,7 @@ impl Subjects {
             return;
         }
         let Some(id) = self.entries.push(name, state) else { return };
+        self.order.get_mut().sign(&self.entries);
         if state.messages > 0 {
             self.live += 1;
             self.live_bytes += name.len();
@@ -259,12 +261,17 @@ impl Subjects {
     /// Decrements a subject's message count and returns the new count. The caller updates the first
     /// and last position.
     pub fn remove(&mut self, id: SubjectId) -> u64 {
-        if self.state(id).messages == 1 {
+        self.remove_many(id, 1)
+    }
+
+    /// [`Subjects::remove`] for `count` messages.
+    pub(super) fn remove_many(&mut self, id: SubjectId, count: u64) -> u64 {
+        if (1..=count).contains(&self.state(id).messages) {
             self.live -= 1;
             self.live_bytes -= self.entries.name(id).len();
         }
         let state = &mut self.entries.list[id as usize].state;
-        state.messages = state.messages.saturating_sub(1);
+        state.messages = state.messages.saturating_sub(count);
         state.messages
     }
 
@@ -359,6 +366,7 @@ impl Subjects {
             TableEntry::Vacant(slot) => {
                 let id = self.entries.push(subject, SubjectState::default())?;
                 slot.insert(Slot { hash, id });
+                self.order.get_mut().sign(&self.entries);
                 id
             }
         };
@@ -460,7 +468,7 @@ impl Subjects {
             None => false,
         });
         self.table.shrink_to_fit(Slot::table_hash);
-        self.order.get_mut().renumber(&kept);
+        self.order.get_mut().renumber(&self.entries, &kept);
     }
 }
 

@@ -6,8 +6,10 @@
 //!
 //! Sorting costs as much as checking every subject several times, so it happens only after that
 //! much checking. Subjects that were added later are checked one by one, until sorting them would
-//! have cost the same. A search for a pattern's text in the buffer of names spares most checks.
+//! have cost the same. The [`Signature`]s of their chunks, and a search for a pattern's text in the
+//! buffer of names, spare most checks.
 
+use super::signature::{CHUNK_LEN, Probe, Signature};
 use super::{Entries, SubjectId};
 use crate::base::long_step;
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, WILDCARD, tokens};
@@ -22,7 +24,10 @@ const UNSORTED_MAX: usize = 256;
 const SORTING_COST: usize = 8;
 /// Searching this many names for a text costs about as much as one check.
 const NAMES_PER_CHECK: usize = 16;
-/// With more patterns than this, checking every name is cheaper than a search for each.
+/// So does asking this many signatures.
+const PROBES_PER_CHECK: usize = 2;
+/// If more patterns than this may match in a chunk,
+/// checking every name is cheaper than a search for each.
 const SEARCHES_MAX: usize = 8;
 /// Sorting this many subjects is a long step.
 const LONG_SORT: usize = 16 * 1024;
@@ -35,11 +40,25 @@ const AHEAD: usize = 16;
 pub(super) struct Order {
     /// The ids `0..sorted.len()`, sorted by name.
     sorted: Vec<SubjectId>,
+    /// One for each full chunk of the other ids.
+    signatures: Vec<Signature>,
     /// Number of linear checks of unsorted subjects since the last sort.
     asked: Cell<usize>,
 }
 
 impl Order {
+    /// Makes the signatures of full chunks. Call it after adding a subject, while the processor's cache
+    /// has the names.
+    #[inline]
+    pub(super) fn sign(&mut self, entries: &Entries) {
+        let mut start = self.sorted.len() + self.signatures.len() * CHUNK_LEN;
+        while start + CHUNK_LEN <= entries.len() {
+            let names = (start..start + CHUNK_LEN).map(|id| entries.name(id as SubjectId));
+            self.signatures.push(Signature::new(names));
+            start += CHUNK_LEN;
+        }
+    }
+
     /// Sorts the subjects if it is worth it. Call it before each walk.
     pub(super) fn prepare(&mut self, entries: &Entries) {
         let unsorted = entries.len() - self.sorted.len();
@@ -50,6 +69,7 @@ impl Order {
 
     /// Merges all new subjects into the sorted list.
     pub(super) fn sort(&mut self, entries: &Entries) {
+        self.signatures = Vec::new();
         let new = sorted(entries, self.unsorted(entries));
         let mut old = self.sorted.len();
         self.sorted.reserve_exact(new.len());
@@ -87,16 +107,44 @@ impl Order {
             self.charge(1);
             check(id)
         };
-        if ids.len() < NAMES_PER_CHECK || patterns.len() > SEARCHES_MAX {
+        if ids.len() < NAMES_PER_CHECK.max(patterns.len()) || patterns.len() > CHUNK_LEN {
             return ids.try_for_each(check);
         }
+        let probes: Vec<_> =
+            patterns.iter().map(|it| (Probe::new(it), Finder::new(longest_text(it)))).collect();
+        self.charge(self.signatures.len() * probes.len() / PROBES_PER_CHECK);
+        let mut texts = Vec::new();
+        for (nth, start) in ids.clone().step_by(CHUNK_LEN).enumerate() {
+            let signature = self.signatures.get(nth);
+            let likely =
+                probes.iter().filter(|(probe, _)| signature.is_none_or(|it| it.may_match(probe)));
+            texts.clear();
+            texts.extend(likely.map(|(_, text)| text));
+            let mut chunk = start..ids.end.min(start.saturating_add(CHUNK_LEN as SubjectId));
+            match texts.len() {
+                0 => {}
+                1..=SEARCHES_MAX => self.search(entries, chunk, &texts, &mut check)?,
+                _ => chunk.try_for_each(&mut check)?,
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Passes those of `ids` to `check` whose names may contain one of the texts.
+    fn search<B>(
+        &self,
+        entries: &Entries,
+        ids: Range<SubjectId>,
+        texts: &[&Finder<'_>],
+        mut check: impl FnMut(SubjectId) -> ControlFlow<B>,
+    ) -> ControlFlow<B> {
         let search = |text: &Finder<'_>, from: SubjectId| {
-            let found = next_with(entries, text, from);
+            let found = next_with(entries, text, from..ids.end);
             self.charge((found.unwrap_or(ids.end) - from) as usize / NAMES_PER_CHECK);
             found
         };
-        let texts = patterns.iter().map(|pattern| Finder::new(longest_text(pattern)));
-        let mut searches: Vec<_> = texts.map(|text| (search(&text, ids.start), text)).collect();
+        let mut searches: Vec<_> =
+            texts.iter().map(|text| (search(text, ids.start), text)).collect();
         while let Some(id) = searches.iter().filter_map(|(next, _)| *next).min() {
             check(id)?;
             for (next, text) in searches.iter_mut().filter(|(next, _)| *next == Some(id)) {
@@ -113,15 +161,17 @@ impl Order {
     }
 
     /// Applies new ids and drops those without one. The order of ids must stay the same.
-    pub(super) fn renumber(&mut self, new: &[Option<SubjectId>]) {
+    pub(super) fn renumber(&mut self, entries: &Entries, new: &[Option<SubjectId>]) {
         let ids = self.sorted.iter().filter_map(|id| new[*id as usize]);
         // Collect into a new list to release the old capacity.
         self.sorted = ids.collect();
+        self.signatures = Vec::new();
+        self.sign(entries);
     }
 
     /// Memory in use, bytes.
     pub(super) fn memory(&self) -> usize {
-        self.sorted.capacity() * size_of::<SubjectId>()
+        self.sorted.capacity() * size_of::<SubjectId>() + size_of_val(&self.signatures[..])
     }
 
     /// Passes the sorted subjects that match `pattern` to `f`, in order, until it breaks.
@@ -171,16 +221,17 @@ fn longest_text(pattern: &[u8]) -> &[u8] {
     parts.max_by_key(|part| part.len()).unwrap_or_default()
 }
 
-/// The first subject from `from` on in whose name the text begins. It may end in a later name.
-fn next_with(entries: &Entries, text: &Finder<'_>, from: SubjectId) -> Option<SubjectId> {
-    let rest = entries.list.get(from as usize..)?;
+/// The first of these subjects in whose name the text begins. It may end in a later name.
+fn next_with(entries: &Entries, text: &Finder<'_>, ids: Range<SubjectId>) -> Option<SubjectId> {
+    let from = ids.start;
+    let rest = entries.list.get(from as usize..ids.end as usize)?;
     let (end, name) = (rest.first()?.end, entries.name(from));
     // Where most names match, starting a search for each would only add to their checks.
     if name.starts_with(text.needle()) {
         return Some(from);
     }
     let start = end - name.len();
-    let at = start + text.find(&entries.arena[start..])?;
+    let at = start + text.find(&entries.arena[start..rest.last()?.end])?;
     Some(from + leading(rest, |entry| entry.end <= at) as SubjectId)
 }
 

@@ -98,11 +98,40 @@ fn sorting_waits_until_it_is_worth_it() {
         subjects.order.borrow().unsorted(&subjects.entries).len()
     };
     assert_eq!(found(&subjects), 1000);
-    let walks = (0..100).take_while(|_| found(&subjects) > 0).count();
-    assert!((20..100).contains(&walks), "{walks}");
+    let walks = (0..200).take_while(|_| found(&subjects) > 0).count();
+    assert!((20..200).contains(&walks), "{walks}");
     // There are too few new ones to sort.
     subjects.add(b"b.990", 1, 1000);
     assert!((0..100).all(|_| found(&subjects) == 1));
+}
+
+#[test]
+fn signatures_hide_no_match() {
+    let (mut subjects, mut model) = (Subjects::default(), Model::new());
+    for round in 0..4 {
+        for n in round * 1100..(round + 1) * 1100 {
+            let name = format!("k.{}.a-longer-token-{n}.{}", n / 700, n % 3).into_bytes();
+            let id = subjects.add(&name, 1, n).unwrap();
+            match n % 7 {
+                0 => _ = subjects.remove(id),
+                _ => _ = model.insert(name, *subjects.state(id)),
+            }
+        }
+        match round {
+            1 => subjects.order.get_mut().sort(&subjects.entries),
+            2 => subjects.compact(),
+            _ => {}
+        }
+        let rare = [1, 510, 512, 1023, 1024, 2200, 2711, 3299, 4399]
+            .map(|n| format!("*.*.a-longer-token-{n}.>"));
+        let mut set = SimpleSublist::new();
+        for pattern in rare.iter().map(String::as_str).chain(["k.4.>", "*.*.*.1"]) {
+            set.insert(pattern.as_bytes(), ()).unwrap();
+            // Copies, so that these searches cause no sorting.
+            check_filter(&subjects.clone(), &model, Filter::Pattern(pattern.as_bytes()));
+            check_filter(&subjects.clone(), &model, Filter::Set(&set));
+        }
+    }
 }
 
 #[test]
