@@ -220,7 +220,14 @@ impl Asked<'_> {
                 continue;
             }
             let running = jetstream.account(&account);
-            for name in names(monitor, &dir.join(&account).join(layout::STREAMS), stream) {
+            // The check of one running stream need not list the folders of all.
+            let own_dir = running.as_ref().and_then(|it| it.stream(stream).ok()?.dir());
+            let on_disk =
+                match own_dir.is_some_and(|it| monitor.ctx.hub.env.fs().metadata(&it).is_ok()) {
+                    true => vec![(*stream).to_owned()],
+                    false => names(monitor, &dir.join(&account).join(layout::STREAMS), stream),
+                };
+            for name in on_disk {
                 is_stream_there = true;
                 if let Some(problem) = stream_problem(running.as_deref(), &name) {
                     let error = format!("JetStream stream '{account} > {name}' {problem}");

@@ -107,7 +107,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     if let Some(names) = subject.strip_prefix(b"DIRECT.GET.") {
         return direct::get(account, names, &request, posts);
     }
-    let (lane, topic) = (Lane::of(subject), topic(subject));
+    let (lane, topic, route) = (Lane::of(subject), topic(subject), Route::of(subject));
     let names = subject.strip_prefix(b"CONSUMER.INFO.");
     let hold = names
         .and_then(|names| consumer::hold_for_info(account, names))
@@ -117,6 +117,14 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         account.ctx.latencies.arrivals.note(&request.reply, now);
     }
     let request = Request { hold, queued: Some(now), ..request };
+    // Waking a worker costs more than all else that a silent server does for a read.
+    if let Some(route) = route.filter(|route| lane == Lane::Info || route.kind == MSG_GET)
+        && let Some(cluster) = cluster::ClusterApi::of(&account.ctx)
+        && account.requests.is_idle(lane)
+        && cluster.ignore_at_once(&Call::new(account, &request), route, lane)
+    {
+        return;
+    }
     let options = account.ctx.options.load();
     let limit = match lane {
         Lane::Info => options.info_queue_limit,

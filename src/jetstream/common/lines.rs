@@ -57,7 +57,12 @@ impl<T> Lines<T> {
         self.waiting
     }
 
-    /// Adds an item. Call [`Lines::hire`] afterwards.
+    /// Whether no item waits or is being worked on.
+    pub fn is_idle(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    /// Adds an item. Call [`Lines::add_worker`] afterwards.
     pub fn push(&mut self, topic: Topic, item: T) {
         let new = || Line { items: VecDeque::with_capacity(1), is_active: false };
         let line = self.lines.entry(topic.line.clone()).or_insert_with(new);
@@ -77,7 +82,7 @@ impl<T> Lines<T> {
     }
 
     /// The next item for a worker, which passes the topic of its last one. `None` ends the worker.
-    /// Call [`Lines::hire`] afterwards.
+    /// Call [`Lines::add_worker`] afterwards.
     pub fn next(&mut self, finished: Option<Topic>) -> Option<(Topic, T)> {
         if let Some(topic) = finished {
             self.finish(topic);

@@ -257,6 +257,11 @@ impl Queue {
         Some(Taken { request, topic, needs_worker: waiting.requests.add_worker() })
     }
 
+    /// Whether a new request would be the only one in its lane.
+    pub fn is_idle(&self, lane: Lane) -> bool {
+        self.lane(lane).lock().requests.is_idle()
+    }
+
     /// The numbers of waiting requests: changing ones, and read-only ones.
     pub fn waiting(&self) -> (usize, usize) {
         let change = self.change.lock().requests.waiting();

@@ -158,7 +158,7 @@ impl StreamExt for Stream {
         let hold = consumer.hold();
         self.attach(consumer.clone(), consumer.is_volatile());
         if consumer.kept.lock().as_ref().is_some_and(|kept| kept.is_unsynced()) {
-            self.sync_consumers_later();
+            self.sync_consumer_later(&consumer.name);
         }
         consumer.start();
         Ok((consumer, hold))

@@ -39,6 +39,11 @@ impl Mailbox {
 }
 
 impl Group {
+    /// Whether a network thread that takes the group's lock might wait for the disk.
+    pub fn may_be_syncing(&self) -> bool {
+        self.mailbox.is_busy()
+    }
+
     /// Has a blocking thread handle this input, after all that waits already.
     pub(super) fn defer(self: &Arc<Self>, inputs: impl IntoIterator<Item = Input>) {
         let mut queue = self.mailbox.0.lock();

@@ -57,11 +57,14 @@ pub(super) struct Attached {
     by_name: BTreeMap<Box<str>, Arc<dyn StreamConsumer>>,
     /// The names of those of mirrors and sources, so that counting the others locks no consumer.
     direct: BTreeSet<Box<str>>,
+    /// The names of those whose folders wait for their first sync.
+    pub(super) unsynced: BTreeSet<Box<str>>,
 }
 
 impl Attached {
     pub(super) fn remove(&mut self, name: &str) -> Option<Arc<dyn StreamConsumer>> {
         self.direct.remove(name);
+        self.unsynced.remove(name);
         self.by_name.remove(name)
     }
 

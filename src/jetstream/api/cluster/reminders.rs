@@ -144,25 +144,43 @@ impl ClusterApi {
                 );
             }
             if let Some(group) = group {
-                let ignored = Ignored {
-                    id: id.to_owned(),
-                    account: Arc::downgrade(call.account),
-                    account_id: call.account.account.id,
-                    request: Request {
-                        hold: None,
-                        ceded: None,
-                        is_recalled: true,
-                        ..call.request.clone()
-                    },
-                    lane,
-                    group: Arc::downgrade(&group),
-                    term: group.term(),
-                    at: self.ctx.hub.env.clock().now(),
-                };
-                self.ignored.lock().push(ignored);
+                self.keep_ignored(call, id, &group, lane);
             }
         }
         role
+    }
+
+    /// Ignores a request if that is all that [`ClusterApi::claim`] would do; returns whether it did.
+    /// It may be called within a delivery.
+    pub(in crate::jetstream::api) fn ignore_at_once(
+        &self,
+        call: &Call<'_>,
+        route: &Route,
+        lane: Lane,
+    ) -> bool {
+        let group = self.responsible_group(call, route.place, lane);
+        let is_ignored = !group.iter().chain(self.node.meta_group()).any(|it| it.may_be_syncing())
+            && matches!(self.role(call, route.place), Err(Outcome::Silence))
+            && group.as_ref().is_none_or(|group| group.ceded_term().is_none())
+            && !self.asks_about_new_asset(call, route.place);
+        if is_ignored && let (Some(id), Some(group)) = (id(call.request), group) {
+            self.keep_ignored(call, id, &group, lane);
+        }
+        is_ignored
+    }
+
+    fn keep_ignored(&self, call: &Call<'_>, id: &str, group: &Arc<Group>, lane: Lane) {
+        let ignored = Ignored {
+            id: id.to_owned(),
+            account: Arc::downgrade(call.account),
+            account_id: call.account.account.id,
+            request: Request { hold: None, ceded: None, is_recalled: true, ..call.request.clone() },
+            lane,
+            group: Arc::downgrade(group),
+            term: group.term(),
+            at: self.ctx.hub.env.clock().now(),
+        };
+        self.ignored.lock().push(ignored);
     }
 
     /// This server's member of the group whose leader handles a request.

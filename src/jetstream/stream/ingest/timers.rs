@@ -117,7 +117,11 @@ impl Timed for Stream {
         if has_new_consumers {
             let stream = self.clone();
             self.spawn_blocking(move || {
-                stream.all_attached().iter().for_each(|consumer| consumer.sync_creation());
+                let names = std::mem::take(&mut stream.consumers.lock().unsynced);
+                names
+                    .iter()
+                    .filter_map(|name| stream.attached(name))
+                    .for_each(|it| it.sync_creation());
             });
         }
         self.turn(posts, |turn| wants_upkeep = turn.run_due());
@@ -128,9 +132,10 @@ impl Timed for Stream {
 }
 
 impl Stream {
-    /// Has new consumers synced after `sync_interval`. The kernel has mostly written them by then,
-    /// and those that have ended meanwhile cost nothing.
-    pub fn sync_consumers_later(self: &Arc<Self>) {
+    /// Has a new consumer synced after `sync_interval`. The kernel has mostly written it by then,
+    /// and one that has ended meanwhile costs nothing.
+    pub fn sync_consumer_later(self: &Arc<Self>, name: &str) {
+        self.consumers.lock().unsynced.insert(name.into());
         let interval = self.ctx.options.load().sync_interval.as_nanos();
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
         let at = {
