@@ -99,6 +99,14 @@ impl Server {
         self.nodes.iter().map(|node| node.child.id()).collect()
     }
 
+    /// The bytes of the files in a folder of the first process's store.
+    pub fn stored_bytes(&self, dir: &str) -> Result<u64> {
+        let files =
+            std::fs::read_dir(self.nodes[0].folder.path().join("store/jetstream").join(dir));
+        let files = files.map_err(|e| format!("{dir}: {e}"))?;
+        Ok(files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum())
+    }
+
     /// The end of what each process has logged.
     pub fn log(&self) -> String {
         self.nodes.iter().map(Node::log).collect::<Vec<_>>().join("\n\n")

@@ -26,6 +26,8 @@ pub const SHAPES: &[Shape] = &[
     shape("consumers-churn", 1000, "consumers made, used and deleted beside #", consumer_churn),
     shape("info-consumers", 2000, "stream and account info beside # consumers", infos)
         .large(100_000),
+    shape("info-cluster", 100, "infos of # consumers in a cluster", consumer_infos)
+        .with(Feature::Cluster),
     shape("start", 400, "a start with # streams of five consumers", start).large(10_000),
 ];
 
@@ -98,6 +100,16 @@ fn infos(run: &mut Run) -> Result<Sample> {
             run.await_answer("STREAM.INFO.S", "/state/consumer_count", run.size)?;
             run.await_answer("INFO", "/consumers", run.size)
         })
+    })
+}
+
+fn consumer_infos(run: &mut Run) -> Result<Sample> {
+    let count = 10_000;
+    run.begin(json!({}))?;
+    run.fill(messages(0..10, GROUPS))?;
+    run.add_consumers(run.size, |_| json!({}))?;
+    run.measure(count, |run| {
+        (0..count).try_for_each(|n| run.await_consumer(n % run.size, "num_pending", 10))
     })
 }
 

@@ -1,10 +1,10 @@
-//! Requests that walk a whole stream, each beside a bystander.
+//! Requests that walk a whole stream, most beside a bystander.
 
 use serde_json::{Value, json};
 
 use super::publish::{GROUPS, memory, message, messages};
 use super::read::{durable, reply};
-use super::run::{Run, connect, same};
+use super::run::{Run, connect, same, until};
 use super::{Shape, shape};
 use crate::Result;
 use crate::client::{Request, document};
@@ -15,6 +15,12 @@ pub const SHAPES: &[Shape] = &[
     shape("info-subjects-memory", 200_000, "# in memory", |run| subjects(run, memory())),
     shape("info-filter", 100_000, "infos with 1 % of # subjects", filtered),
     shape("purge-wildcard", 100_000, "four fifths of # subjects purged at once", purge),
+    shape("purge-keep", 500_000, "a purge that keeps a tenth of # messages", |run| {
+        shrink(run, "STREAM.PURGE.S", json!({ "keep": run.size / 10 }))
+    }),
+    shape("limit-lower", 500_000, "max_msgs lowered to a tenth of #", |run| {
+        shrink(run, "STREAM.UPDATE.S", run.stream("S", json!({ "max_msgs": run.size / 10 })).1)
+    }),
     shape("backup", 200_000, "# messages backed up and restored", backup),
     shape("interest-delete", 50_000, "consumers deleted beside a backlog of #", interest),
     shape("interest-release", 50_000, "a consumer deleted with half of # messages", release),
@@ -56,6 +62,19 @@ fn purge(run: &mut Run) -> Result<Sample> {
     run.measure_with_bystander(size, |run| {
         let answer = run.api.request("STREAM.PURGE.S", &json!({ "filter": "S.1.*" }))?;
         same("purged", &answer["purged"], size / 5 * 4)
+    })
+}
+
+/// Sends a request that leaves a tenth of the messages.
+fn shrink(run: &mut Run, subject: &str, body: Value) -> Result<Sample> {
+    run.begin_filled(json!({}), GROUPS)?;
+    let stored = |run: &Run| run.server.stored_bytes("$G/streams/S/msgs");
+    // A block of up to 8 MiB stays for the sake of its last messages.
+    let due = stored(run)? / 10 + (12 << 20);
+    run.measure(run.size, |run| {
+        run.api.request(subject, &body)?;
+        until(|| same("the space is free", stored(run)? <= due, true))?;
+        run.await_messages("S", run.size / 10)
     })
 }
 

@@ -22,6 +22,8 @@ pub enum Feature {
     Operator,
     /// As many accounts that import a stream.
     Importers,
+    /// The same, but each imports all of it.
+    WideImporters,
     Tls,
     LeafNodes,
     Mqtt,
@@ -67,7 +69,12 @@ impl Setup {
                 target.jwt = Some(operator::user(0));
                 return Ok(text + &operator::configure(folder, self.size)?);
             }
-            Feature::Importers => return Ok(text + &importers(self.size)),
+            Feature::Importers => {
+                return Ok(text + &importers(self.size, |n| format!("tenant.{n}.>")));
+            }
+            Feature::WideImporters => {
+                return Ok(text + &importers(self.size, |_| "tenant.>".into()));
+            }
             Feature::Tls => {
                 let (block, client) = settings::tls(folder)?;
                 target.tls = Some(client);
@@ -84,11 +91,12 @@ impl Setup {
 }
 
 /// Clients without a login are in the exporting account.
-fn importers(count: u64) -> String {
+fn importers(count: u64, subject: fn(u64) -> String) -> String {
     let tenant = |n| {
+        let subject = subject(n);
         format!(
             "T{n} {{ users: [{{ user: tenant{n}, password: tenant }}], \
-             imports: [{{ stream: {{ account: MAIN, subject: 'tenant.{n}.>' }} }}] }}\n"
+             imports: [{{ stream: {{ account: MAIN, subject: '{subject}' }} }}] }}\n"
         )
     };
     let tenants: String = (0..count).map(tenant).collect();

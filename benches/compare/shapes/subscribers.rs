@@ -4,21 +4,30 @@ use super::run::Run;
 use super::setup::Feature;
 use super::{Shape, shape};
 use crate::Result;
-use crate::conn::{Target, await_text};
+use crate::conn::{Conn, Target, await_text};
 use crate::sample::Sample;
 
 pub const SHAPES: &[Shape] = &[
     shape("importers", 2000, "messages to one of # importing accounts", importers)
         .with(Feature::Importers),
+    shape("importers-wide", 500, "the same if # import all and subscribe to a part", |run| {
+        let _others = (1..run.size).map(|n| tenant(run, n)).collect::<Result<Vec<_>>>()?;
+        importers(run)
+    })
+    .with(Feature::WideImporters),
     shape("queue-churn", 5000, "inboxes come and go beside a queue group of #", queue_churn),
 ];
 
-fn importers(run: &mut Run) -> Result<Sample> {
-    let (rounds, batch) = (200, 100);
-    let login = Some(("tenant0".into(), "tenant".into()));
+fn tenant(run: &Run, n: u64) -> Result<Conn> {
+    let login = Some((format!("tenant{n}"), "tenant".into()));
     let mut tenant = Target { login, ..run.target.clone() }.connect()?;
-    tenant.send(b"SUB tenant.0.> 1\r\n")?;
+    tenant.send(format!("SUB tenant.{n}.> 1\r\n").as_bytes())?;
     tenant.sync()?;
+    Ok(tenant)
+}
+
+fn importers(run: &mut Run) -> Result<Sample> {
+    let (rounds, batch, mut tenant) = (200, 100, tenant(run, 0)?);
     let mut publisher = run.target.connect()?;
     run.measure(rounds * batch, |_| {
         (0..rounds).try_for_each(|round| {
