@@ -224,7 +224,7 @@ impl FileStore {
         seq: u64,
         keep: u64,
     ) -> Result<u64, StoreError> {
-        let state = self.count(1, filter, false)?;
+        let state = self.count(1, filter)?;
         if state.messages <= keep {
             return Ok(0);
         }

@@ -20,34 +20,40 @@ const TAIL_BLOCKS: usize = 2;
 const LOOKUPS_MAX: usize = 1024;
 
 impl FileStore {
-    /// Counts the matching messages from `seq` on; with `last_per_subject` only the last one of
-    /// each subject.
+    /// The number, the first and the last of the matching messages from `seq` on.
     pub(super) fn count(
         &mut self,
         seq: u64,
         filter: Filter<'_>,
-        last_per_subject: bool,
     ) -> Result<SimpleState, StoreError> {
-        let seq = seq.max(self.totals.first_seq);
-        if seq > self.totals.last_seq || self.totals.messages == 0 {
-            return Ok(SimpleState::default());
-        }
-        if last_per_subject {
-            return self.count_last(seq, filter);
-        }
-        let Some(first_seq) = self.find_next(filter, seq)? else {
+        let Some((first_seq, messages)) = self.first_and_count(seq, filter)? else {
             return Ok(SimpleState::default());
         };
-        if matches!(filter, Filter::All) {
-            let last_seq = self.totals.last_seq;
-            return Ok(SimpleState { messages: self.count_all(seq), first_seq, last_seq });
-        }
-        let last_seq = self.find_prev(filter, u64::MAX)?.unwrap_or(first_seq);
-        let messages = match self.count_tail(seq, filter) {
-            Some(messages) => messages,
-            None => self.count_matching(seq, filter)?,
+        let last_seq = match filter {
+            Filter::All => self.totals.last_seq,
+            _ => self.find_prev(filter, u64::MAX)?.unwrap_or(first_seq),
         };
         Ok(SimpleState { messages, first_seq, last_seq })
+    }
+
+    /// The same without the search for the last one; `None` if nothing matches.
+    pub(super) fn first_and_count(
+        &mut self,
+        seq: u64,
+        filter: Filter<'_>,
+    ) -> Result<Option<(u64, u64)>, StoreError> {
+        let seq = seq.max(self.totals.first_seq);
+        if seq > self.totals.last_seq || self.totals.messages == 0 {
+            return Ok(None);
+        }
+        let Some(first_seq) = self.find_next(filter, seq)? else { return Ok(None) };
+        let messages = match filter {
+            Filter::All => self.count_all(seq),
+            _ => {
+                self.count_tail(seq, filter).map_or_else(|| self.count_matching(seq, filter), Ok)?
+            }
+        };
+        Ok(Some((first_seq, messages)))
     }
 
     /// Counts all messages from `seq` on.
@@ -161,16 +167,12 @@ impl FileStore {
     }
 
     /// Counts the matching messages from `seq` on that are the last ones of their subjects.
-    fn count_last(&mut self, seq: u64, filter: Filter<'_>) -> Result<SimpleState, StoreError> {
-        let mut sum = SimpleState::default();
-        for last in self.last_seqs(filter, u64::MAX, 0)? {
-            if last >= seq {
-                sum.messages += 1;
-                sum.first_seq = if sum.first_seq == 0 { last } else { sum.first_seq };
-                sum.last_seq = last;
-            }
+    pub(super) fn count_last(&mut self, seq: u64, filter: Filter<'_>) -> Result<u64, StoreError> {
+        let seq = seq.max(self.totals.first_seq);
+        if seq > self.totals.last_seq || self.totals.messages == 0 {
+            return Ok(0);
         }
-        Ok(sum)
+        Ok(self.last_seqs(filter, u64::MAX, 0)?.iter().filter(|last| **last >= seq).count() as u64)
     }
 
     /// The last sequences up to `max_seq` of the matching subjects, ascending.

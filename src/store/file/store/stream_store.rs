@@ -301,7 +301,7 @@ impl StreamStore for FileStore {
             // the stream.
             return Ok(SimpleState { messages: 0, first_seq, last_seq });
         }
-        self.count(seq, filter, false)
+        self.count(seq, filter)
     }
 
     fn subjects_state(
@@ -343,7 +343,11 @@ impl StreamStore for FileStore {
     ) -> Result<(u64, u64), StoreError> {
         self.check_open()?;
         self.shed_subjects(filter);
-        Ok((self.count(seq, filter, last_per_subject)?.messages, self.totals.last_seq))
+        let messages = match last_per_subject {
+            true => self.count_last(seq, filter)?,
+            false => self.first_and_count(seq, filter)?.map_or(0, |(_, messages)| messages),
+        };
+        Ok((messages, self.totals.last_seq))
     }
 
     fn state(&self) -> StreamState {
