@@ -41,6 +41,7 @@ mod files;
 mod identity;
 
 mod imports;
+mod lists;
 
 mod jetstream_limits;
 

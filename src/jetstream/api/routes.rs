@@ -116,12 +116,17 @@ impl Route {
 }
 
 /// What a request is about: the stream that its route's first wildcard stands for. Each request
-/// about the whole account has a line of its own.
+/// about the whole account has a line of its own. So has a stream's list of consumers, which may wait
+/// seconds for other servers.
 pub fn topic(subject: &[u8]) -> Topic {
     let route = Route::of(subject);
     let pattern = route.map_or(&b""[..], |route| route.subject);
     let mut tokens = subject::tokens(pattern).zip(subject::tokens(subject));
-    let line = tokens.find(|(token, _)| *token == b"*").map_or(pattern, |(_, stream)| stream);
+    let line = match tokens.find(|(token, _)| *token == b"*") {
+        _ if route.is_some_and(|route| route.kind == "consumer_list") => subject,
+        Some((_, stream)) => stream,
+        None => pattern,
+    };
     let kinds = ["stream_create", "stream_update", "stream_restore", "stream_delete"];
     Topic { line: line.into(), reshapes: route.is_some_and(|route| kinds.contains(&route.kind)) }
 }

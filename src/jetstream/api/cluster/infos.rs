@@ -11,6 +11,12 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The silences after which missing infos are requested again, since nobody answers during an election.
+/// Together they are shorter than [`REPLY_TIMEOUT`].
+const REPEAT_AFTER: [Duration; 3] =
+    [Duration::from_millis(250), Duration::from_millis(750), Duration::from_secs(1)];
 
 /// The fields that identify a stream or consumer info response.
 #[derive(Default, Deserialize)]
@@ -62,12 +68,21 @@ impl Listing {
         subject: String,
     ) -> (Vec<Box<RawValue>>, Missing) {
         let (Self { mut awaited, mut missing }, mut found) = (self, BTreeMap::new());
-        let subjects: Vec<_> = awaited.iter().map(|name| format!("{subject}.{name}")).collect();
-        let mut replies = (!subjects.is_empty()).then(|| cluster.node.request_all(&subjects, b""));
+        let (node, inbox) = (&cluster.node, cluster.node.inbox("R").into_bytes());
+        let mut replies = (!awaited.is_empty()).then(|| node.subscribe_replies(&inbox));
+        let ask = |name: &String| node.send(format!("{subject}.{name}").as_bytes(), &inbox, b"");
+        awaited.iter().for_each(ask);
+        let (mut repeats, mut silence) = (0, Duration::ZERO);
         while let Some(replies) = &mut replies
             && !awaited.is_empty()
-            && let Some(reply) = replies.next(REPLY_TIMEOUT).await
         {
+            let pause = REPEAT_AFTER.get(repeats).copied();
+            let Some(reply) = replies.next(pause.unwrap_or(REPLY_TIMEOUT - silence)).await else {
+                let Some(pause) = pause else { break };
+                (repeats, silence) = (repeats + 1, silence + pause);
+                awaited.iter().for_each(ask);
+                continue;
+            };
             let InfoResponse { name, config, offline_reason } =
                 json::from_slice(&reply.payload).unwrap_or_default();
             let name = if name.is_empty() { config.name } else { name };
@@ -75,6 +90,7 @@ impl Listing {
                 RawValue::from_string(String::from_utf8_lossy(&reply.payload).into_owned())
                 && awaited.remove(&name)
             {
+                silence = Duration::ZERO;
                 match offline_reason.is_empty() {
                     true => _ = found.insert(name, text),
                     false => missing.add(&name, offline_reason),
