@@ -45,7 +45,7 @@ impl Node {
         let leader = meta.leader()?;
         if leader != self.id {
             let subject = format!("$SYS.REQ.SERVER.{}.IDZ", self.peers().get(leader)?.id);
-            self.request_all(&[subject], b"").next(ANSWER_TIMEOUT).await?;
+            self.request_all(&subject, b"").next(ANSWER_TIMEOUT).await?;
         }
         let has_read_all = !meta.mailbox.is_busy() && meta.leader() == Some(leader);
         Some(self.meta_contact(ANSWER_TIMEOUT).filter(|_| has_read_all)?.last_index)

@@ -80,17 +80,17 @@ impl Node {
         format!("$JSC.{kind}.{}", self.ctx.hub.rng().letters(8))
     }
 
-    /// Sends a request to each subject.
-    pub fn request_all(&self, subjects: &[String], payload: &[u8]) -> ReplySubscription<'_> {
+    /// Sends a request that several servers may answer.
+    pub fn request_all(&self, subject: &str, payload: &[u8]) -> ReplySubscription<'_> {
         let inbox = self.inbox("R").into_bytes();
         let replies = self.subscribe_replies(&inbox);
-        subjects.iter().for_each(|subject| self.send(subject.as_bytes(), &inbox, payload));
+        self.send(subject.as_bytes(), &inbox, payload);
         replies
     }
 
     /// Sends a request and returns the first reply, unless that takes too long.
     pub async fn request(&self, subject: String, payload: &[u8]) -> Option<Vec<u8>> {
-        let mut replies = self.request_all(&[subject], payload);
+        let mut replies = self.request_all(&subject, payload);
         Some(replies.next(REPLY_TIMEOUT).await?.payload)
     }
 }

@@ -122,7 +122,7 @@ impl Replica {
                 true
             } else if std::mem::take(&mut announcement.relay) {
                 let mut answers =
-                    node.request_all(&[self.info_subject()], &json::compact(&announcement));
+                    node.request_all(&self.info_subject(), &json::compact(&announcement));
                 answers.next(2 * TABLE_WAIT).await.is_some()
             } else {
                 false
