@@ -39,3 +39,20 @@ fn a_list_asks_the_next_leader() {
     let list = client.api_ok("CONSUMER.LIST.S", &Value::Null);
     assert_eq!(list["consumers"][0]["name"], "C", "{list}");
 }
+
+#[test]
+fn a_list_overtakes_one_that_waits() {
+    let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let (mut client, leader) = scene(&servers);
+    leader.signal(Signal::STOP);
+    let (inbox, sid) = client.inbox();
+    for offset in [0, 0, 0, 1] {
+        client.publish(
+            "$JS.API.CONSUMER.LIST.S",
+            &inbox,
+            "",
+            json!({"offset": offset}).to_string(),
+        );
+    }
+    assert_eq!([(); 4].map(|()| client.next(sid).json()["offset"].take()), [1, 0, 0, 0]);
+}

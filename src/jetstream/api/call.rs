@@ -63,6 +63,8 @@ pub struct Call<'a> {
     pub(super) headers: RefCell<Vec<u8>>,
     /// What the handler waits for before it answers.
     pub(super) awaited: RefCell<Option<BoxFuture<Resume>>>,
+    /// The memory of the list that it waits for. Unlike others, such a request need not keep its line.
+    pub(super) list_bytes: Cell<Option<usize>>,
     /// A blocking task to start after the response is sent.
     pub(super) after: RefCell<Option<BoxFuture>>,
     /// Excludes an error response from the API error count.
@@ -74,7 +76,7 @@ pub struct Call<'a> {
 }
 
 /// The rest of a handler that has waited.
-type Resume = Box<dyn FnOnce(&Call<'_>) -> Answer + Send>;
+pub(super) type Resume = Box<dyn FnOnce(&Call<'_>) -> Answer + Send>;
 
 impl<'a> Call<'a> {
     pub(super) fn new(account: &'a Arc<JsAccount>, request: &'a Request) -> Self {
@@ -91,6 +93,7 @@ impl<'a> Call<'a> {
             role: Role::Leader,
             headers: RefCell::default(),
             awaited: RefCell::default(),
+            list_bytes: Cell::default(),
             after: RefCell::default(),
             skips_error_count: Cell::default(),
             is_late: Cell::default(),

@@ -25,6 +25,8 @@ const NAMES: usize = 1024;
 const DESCRIPTIONS: usize = 256;
 /// The page size of a stream's subject details.
 const SUBJECTS: usize = 100_000;
+/// What an info counts as, besides its configuration.
+const INFO_BYTES: usize = 2048;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiStreamNamesRequest")]
@@ -53,6 +55,9 @@ pub(super) struct Page {
     total: usize,
     offset: usize,
     limit: usize,
+    /// About the memory of its infos, after [`Page::shorten`].
+    #[serde(skip)]
+    bytes: usize,
 }
 
 impl Page {
@@ -62,7 +67,7 @@ impl Page {
         let offset = usize::try_from(offset).unwrap_or(0).min(total);
         all.drain(..offset);
         all.truncate(limit);
-        (Self { total, offset, limit }, all)
+        (Self { total, offset, limit, bytes: 0 }, all)
     }
 
     /// Ends the page early if its items are large. Clients go on after the
@@ -78,6 +83,7 @@ impl Page {
             self.limit = fitting;
             items.truncate(fitting);
         }
+        self.bytes = bytes + items.len() * INFO_BYTES;
     }
 }
 
@@ -171,6 +177,7 @@ pub(super) fn stream_list(call: &Call<'_>) -> Answer {
     page.shorten(&mut listed, |config| json::compact(&**config).len());
     if let Mode::Clustered(cluster) = &call.mode {
         let infos = infos::of_streams(cluster, &call.account.account.name, &listed);
+        call.list_bytes.set(Some(page.bytes));
         return call.answer_after(infos, |_, (streams, missing)| {
             Ok(json::compact(&StreamList { page, streams, missing }))
         });
@@ -219,7 +226,7 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
         let totals = SubjectCounts::of(stream.lock().store.get(), filter);
         if !totals.is_empty() {
             let offset = usize::try_from(request.offset).unwrap_or(0);
-            page = Page { total: totals.len(), offset, limit: SUBJECTS };
+            page = Page { total: totals.len(), offset, limit: SUBJECTS, bytes: 0 };
             let mut subjects = totals.page(offset, SUBJECTS);
             page.shorten(&mut subjects, |(subject, _)| quoted_len(subject));
             info.state.subjects = BTreeMap::from_iter(subjects);
@@ -276,6 +283,7 @@ pub(super) fn consumer_list(call: &Call<'_>) -> Answer {
     let (mut page, names) = page_of_consumers(call, &stream, DESCRIPTIONS)?;
     if let Mode::Clustered(cluster) = &call.mode {
         let infos = infos::of_consumers(cluster, &account.account.name, &stream, &names, &mut page);
+        call.list_bytes.set(Some(page.bytes));
         return call.answer_after(infos, |_, (consumers, missing)| {
             Ok(json::compact(&ConsumerList { page, consumers, missing }))
         });

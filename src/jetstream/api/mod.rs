@@ -17,6 +17,7 @@ mod linearizable;
 mod lists;
 mod messages;
 mod others;
+mod overdue;
 mod pacer;
 mod peers;
 mod quorum;
@@ -181,8 +182,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let mut outcome = dispatch(&mut call, route, lane);
     let awaited = call.awaited.take();
     if let Some(awaited) = awaited {
-        let rest = awaited.await;
-        outcome = Outcome::Answer(rest(&call));
+        outcome = overdue::finish(&mut call, kind, awaited).await;
     }
     match outcome {
         // The stream is another account's, whose answer would arrive second.

@@ -5,6 +5,7 @@ use super::requester::Requester;
 use crate::base::Mono;
 use crate::base::limits::{ACCOUNT_THREADS_MAX, API_QUEUE_BYTES_MAX};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Tally;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Sender};
 use crate::model::{ClientInfo, Time};
@@ -167,6 +168,8 @@ pub struct Queue {
     pub backlog: Backlog,
     /// Bounds how many of those are answered at once.
     pub resumed: Arc<Semaphore>,
+    /// The lists that wait for other servers outside their lines.
+    pub overdue_lists: Arc<Tally>,
     total: AtomicU64,
     errors: AtomicU64,
 }
@@ -221,6 +224,7 @@ impl Default for Queue {
             info: lane(),
             backlog: Backlog::default(),
             resumed: Arc::new(Semaphore::new(ACCOUNT_THREADS_MAX)),
+            overdue_lists: Arc::default(),
             total: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         }
