@@ -32,7 +32,7 @@ pub const SET_ASIDE: &str = "set_aside";
 pub const IN_ACCOUNT: [&str; 5] = [STREAMS, GROUPS, SHARED_LOG, SET_ASIDE, "adopt"];
 /// Folder that replaces [`MESSAGES`] once it holds a block.
 pub const NEW_MESSAGES: &str = "__new_msgs__";
-/// Folder with purged messages that are not removed yet.
+/// Folder with purged messages that are not removed yet, or with an unfinished [`NEW_MESSAGES`].
 pub const PURGED_MESSAGES: &str = "__msgs__";
 /// Folder of a stream's consumers.
 pub const CONSUMERS: &str = "obs";

@@ -26,6 +26,9 @@ use crate::store::stream::{Effects, NewMessage, StoreError};
 use messages::{Message, Messages};
 use subjects::Subjects;
 
+/// Freeing this many messages is a long step.
+const LONG_PURGE: u64 = 32 * 1024;
+
 /// A stream's messages in memory.
 pub struct MemoryStore {
     env: Env,
@@ -195,9 +198,11 @@ impl MemoryStore {
         let purged = self.messages.len();
         self.effects.messages -= purged as i64;
         self.effects.bytes -= self.bytes as i64;
-        self.messages = Messages::default();
-        self.subjects = Subjects::default();
-        self.expiries = Expiries::new();
+        long_step::run_if(purged >= LONG_PURGE, || {
+            self.messages = Messages::default();
+            self.subjects = Subjects::default();
+            self.expiries = Expiries::new();
+        });
         (self.aged_seq, self.proposals) = (0, Proposals::default());
         if let Some(schedules) = &mut self.schedules {
             *schedules = Schedules::new();

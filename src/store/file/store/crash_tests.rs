@@ -151,7 +151,10 @@ impl Run {
             Step::Skip(count) => store.skip_many(0, u64::from(*count), NOW_NS)?,
             Step::Remove(index) => _ = store.remove(pick(index))?,
             Step::Erase(index) => _ = store.erase(pick(index))?,
-            Step::Purge => _ = store.purge()?,
+            Step::Purge => {
+                store.purge()?;
+                durable = true;
+            }
             Step::PurgeSubject(of) => _ = store.purge_ex(Filter::Literal(&subject(of)), 0, 0)?,
             Step::Compact(index) => _ = store.compact(pick(index))?,
             Step::Truncate(index) if last > 0 => store.truncate(pick(index), NOW_NS)?,
@@ -259,4 +262,43 @@ fn an_index_of_an_empty_block_does_not_match_one_of_zeros() {
     let compression = StoreCompression::S2;
     let config = StreamConfig { name: "S".into(), compression, ..StreamConfig::default() };
     crash_everywhere(config, options(None), &steps, 661_012_990_136_103_319);
+}
+
+#[test]
+fn purges_of_unsynced_blocks_keep_the_last_sequence() {
+    use Step::{Purge, Store, Sync};
+    let fill = vec![Store(0, 89); 4];
+    let steps = [&fill[..], &[Sync], &fill, &[Purge], &fill, &[Purge, Store(1, 1), Sync]].concat();
+    for seed in 0..4 {
+        let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
+        let cipher = (seed == 0).then_some(StoreCipher::ChaCha);
+        crash_everywhere(config, options(cipher), &steps, seed << 32);
+    }
+}
+
+#[test]
+fn a_power_cut_after_a_killed_purge_keeps_later_messages() {
+    let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
+    let mut run = Run { options: options(None), config, seen: Vec::new() };
+    let open = |fs: &CrashFs| {
+        let env = Env::simulated_on(2, Arc::new(fs.clone()));
+        FileStore::open(&env, Path::new(DIR), options(None), NOW_NS).unwrap().store
+    };
+    for at in 1.. {
+        let fs = CrashFs::default();
+        assert!(!run.go(&fs, &[Step::Store(0, 1), Step::Sync]));
+        let mut store = open(&fs);
+        fs.fail_at(at, Fault::Freeze);
+        if store.purge().is_ok() {
+            break;
+        }
+        let fs = fs.kill();
+        let mut store = open(&fs);
+        store.store(NewMessage { subject: b"new", ..NewMessage::default() }, NOW_NS).unwrap();
+        store.sync().unwrap();
+        let synced = look(&mut store).unwrap();
+        for seed in 0..16 {
+            assert_eq!(look(&mut open(&fs.crash(seed))).unwrap(), synced, "killed at {at}");
+        }
+    }
 }

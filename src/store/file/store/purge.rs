@@ -3,10 +3,11 @@
 use super::super::layout;
 use super::super::record::SEQ_MAX;
 use super::FileStore;
-use super::disk::gone;
+use super::disk::{Disk, gone};
 use super::message_block::MessageBlock;
 use super::remove::Gone;
 use crate::base::fs::File;
+use crate::base::long_step;
 use crate::ds::expiries::Expiries;
 use crate::ds::seq_set::SeqSet;
 use crate::model::StoreCompression;
@@ -15,7 +16,8 @@ use crate::store::proposals::Proposals;
 use crate::store::schedules::Schedules;
 use crate::store::stream::{Filter, StoreError};
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -25,9 +27,9 @@ const COMPACT_LEN: u64 = 2 << 20;
 impl FileStore {
     /// Removes all messages, so that the next sequence is at least `next`. Returns their number.
     ///
-    /// A single new block with nothing but the last sequence replaces all others. It is created
-    /// beside them and moved to a new folder, which then replaces the old one. Once the block is in
-    /// the new folder, the purge counts as done.
+    /// A new folder replaces the old one, with one block that has nothing but the last sequence. It is
+    /// built under the name that recovery removes, so the old blocks need no sync. Once it is called
+    /// [`layout::NEW_MESSAGES`], the purge counts as done.
     pub(super) fn clear(&mut self, next: u64) -> Result<u64, StoreError> {
         let purged = self.totals.messages;
         self.epoch += 1;
@@ -35,55 +37,52 @@ impl FileStore {
         if last_seq >= SEQ_MAX {
             return Err(StoreError::SequenceMismatch);
         }
-        // All records before a durable block must be durable, too.
-        self.sync_now()?;
+        self.flush_last()?;
         // The messages may be the only record of how far the sources were read.
         self.save_sources()?;
-        let before = self.totals.last_seq;
-        self.totals.last_seq = last_seq;
-        let made = self.make_last();
-        self.totals.last_seq = before;
-        let block = made?;
         let fs = self.disk.env.fs();
         let new = self.dir.join(layout::NEW_MESSAGES);
-        let old = self.dir.join(layout::PURGED_MESSAGES);
-        for left_over in [&new, &old] {
+        let trash = self.dir.join(layout::PURGED_MESSAGES);
+        for left_over in [&new, &trash] {
             gone(fs.remove_dir_all(left_over))?;
         }
-        fs.create_dir_all(&new)?;
-        fs.sync_dir(&self.dir)?;
-        // Move the block last: once it is there, the purge is complete.
-        let moves: [fn(&Path, u32) -> PathBuf; 2] = [layout::block_key, layout::block];
-        for path in moves {
-            gone(fs.rename(&path(&self.disk.dir, block.index), &path(&new, block.index)))?;
-            fs.sync_dir(&new)?;
-        }
+        let block = self.make_only_block(&trash, last_seq)?;
+        // Each rename takes the name that the one before has freed, so a crash keeps their order.
+        fs.rename(&trash, &new)?;
         std::mem::take(&mut self.folder).leave();
-        fs.rename(&self.disk.dir, &old)?;
+        fs.rename(&self.disk.dir, &trash)?;
         fs.rename(&new, &self.disk.dir)?;
         fs.sync_dir(&self.dir)?;
-        self.disk.remove_left(&old)?;
-        self.blocks = VecDeque::from([block]);
+        long_step::run_if(self.blocks.len() > 1, || {
+            self.disk.remove_left(&trash)?;
+            self.blocks = VecDeque::from([block]);
+            self.forget_all();
+            io::Result::Ok(())
+        })?;
         (self.indexed, self.dir_unsynced) = (false, false);
-        self.forget_all();
         self.totals.last_seq = last_seq;
         self.durable = Arc::new(AtomicU64::new(last_seq));
         (self.totals.first_seq, self.totals.first_ns) = (last_seq + 1, 0);
         Ok(purged)
     }
 
-    /// Durably creates a new last block with the last sequence.
-    fn make_last(&mut self) -> Result<MessageBlock, StoreError> {
+    /// Creates the folder `dir`, and in it the next block, durably and with nothing but `last_seq`.
+    fn make_only_block(&self, dir: &Path, last_seq: u64) -> Result<MessageBlock, StoreError> {
         let index = self.blocks.back().map_or(Some(1), |block| block.index.checked_add(1));
         let index = index.ok_or(StoreError::SequenceMismatch)?;
-        let last = (self.totals.last_seq, self.totals.last_ns);
-        let mut block = MessageBlock::create(&self.disk, index, last)?;
-        if last.0 > 0 {
+        let Disk { env, stream, keys, .. } = &self.disk;
+        let mut disk = Disk::new(env, dir, stream, keys.clone());
+        env.fs().create_dir_all(dir)?;
+        let last = (last_seq, self.totals.last_ns);
+        let mut block = MessageBlock::create(&disk, index, last)?;
+        if last_seq > 0 {
             block.append_tombstone(last)?;
         }
-        block.flush(&mut self.disk)?;
-        block.sync(&self.disk)?;
-        self.disk.env.fs().sync_dir(&self.disk.dir)?;
+        block.flush(&mut disk)?;
+        block.sync(&disk)?;
+        env.fs().sync_dir(dir)?;
+        // A pooled file would reopen itself at this path.
+        block.release(&mut disk);
         Ok(block)
     }
 
