@@ -154,7 +154,13 @@ impl Registry {
 
     /// Open connections, oldest first.
     pub fn all(&self) -> Vec<Arc<Client>> {
-        self.clients.lock().values().cloned().collect()
+        self.oldest(usize::MAX).1
+    }
+
+    /// The number of open connections, and the oldest `max` of them.
+    pub fn oldest(&self, max: usize) -> (usize, Vec<Arc<Client>>) {
+        let clients = self.clients.lock();
+        (clients.len(), clients.values().take(max).cloned().collect())
     }
 
     /// Notes that a connection has left one account, or joined one, or both.
@@ -168,9 +174,17 @@ impl Registry {
 
     /// The open connections of the account with this id, oldest first.
     pub fn of_account(&self, id: u32) -> Vec<Arc<Client>> {
+        self.oldest_of_account(id, usize::MAX).1
+    }
+
+    /// Like [`Registry::oldest`], in the account with this id.
+    pub fn oldest_of_account(&self, id: u32, max: usize) -> (usize, Vec<Arc<Client>>) {
         let own: Vec<_> = self.by_account.lock().range((id, 0)..=(id, u64::MAX)).copied().collect();
         let clients = self.clients.lock();
-        own.iter().filter_map(|(_, cid)| clients.get(cid).cloned()).collect()
+        let mut rest = own.iter();
+        let open = rest.by_ref().filter_map(|(_, cid)| clients.get(cid).cloned());
+        let oldest: Vec<_> = open.take(max).collect();
+        (oldest.len() + rest.len(), oldest)
     }
 
     /// Number of open connections.

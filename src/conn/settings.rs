@@ -3,11 +3,15 @@
 use crate::auth::authenticator::Authenticator;
 use crate::auth::permissions::CheckerIds;
 use crate::auth::users::ConnectionType;
+use crate::broker::Account;
+use crate::broker::account::GLOBAL_ACCOUNT;
+use crate::config::accounts::AccountOptions;
 use crate::config::listener::ListenerKind;
 use crate::config::options::{Options, WriteTimeoutPolicy};
 use crate::tls::{ServerTls, TlsOptions};
 use crate::wire::info::Info;
 use crate::wire::parser::Limits;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -21,6 +25,8 @@ pub struct Settings {
     pub followers: Arc<watch::Sender<()>>,
     /// All options.
     pub options: Arc<Options>,
+    /// The index of each of `options.accounts`, by its name.
+    pub account_indexes: Arc<BTreeMap<String, usize>>,
     /// TLS for clients, with its certificates loaded.
     pub tls: Option<ServerTls>,
     /// Digest of the certificate and key files.
@@ -53,6 +59,16 @@ pub struct ListenerSettings {
 }
 
 impl Settings {
+    /// The configuration of the account with this name.
+    pub fn account(&self, name: &str) -> Option<&AccountOptions> {
+        self.options.accounts.get(*self.account_indexes.get(name)?)
+    }
+
+    /// Whether an account is still in the configuration. The broker keeps those that a reload removes.
+    pub fn is_configured(&self, account: &Account) -> bool {
+        account.is_system || account.name == GLOBAL_ACCOUNT || self.account(&account.name).is_some()
+    }
+
     /// The authenticator for this connection type.
     pub fn authenticator_for(&self, connection: ConnectionType) -> &Arc<Authenticator> {
         match connection {

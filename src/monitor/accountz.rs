@@ -104,7 +104,7 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
     let account = monitor.accounts(name).pop().filter(|_| !name.is_empty()).ok_or_else(missing)?;
     let settings = monitor.ctx.settings.load();
     let options = &settings.options;
-    let configured = options.accounts.iter().find(|account| account.name == name);
+    let configured = settings.account(name);
     let operator = monitor.ctx.operator.as_ref();
     let known = operator.and_then(|operator| operator.known(name));
     let mappings = match (name, &known) {

@@ -60,6 +60,7 @@ mod varz;
 pub use ipqueuesz::{QueueLength, SystemQueues};
 pub use serve::Port;
 
+use crate::base::container::cores;
 use crate::base::env::open_files_limit;
 use crate::base::fs::Gate;
 use crate::base::lane::Lane;
@@ -67,13 +68,12 @@ use crate::base::limits::{MONITOR_ANSWERS_MAX, MONITOR_KEPT_MAX, MONITOR_KEPT_SH
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use crate::broker::Account;
-use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::conn::Context;
 use crate::jetstream::JetStream;
 use arc_swap::ArcSwapOption;
 use json::Time;
 use process::Usage;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
@@ -85,6 +85,8 @@ pub struct Monitor {
     ctx: Arc<Context>,
     start: Mono,
     start_wall_ns: i64,
+    /// The cores that the server planned for at its start. Asking again would read the cgroup's files.
+    planned_cores: usize,
     /// Whether the server accepts clients.
     accepting: Arc<AtomicBool>,
     /// JetStream, while it is on.
@@ -122,6 +124,7 @@ impl Monitor {
         let base_path = router::normalize(&ctx.settings.load().options.http_base_path);
         let kept = usize::try_from(open_files_limit() / MONITOR_KEPT_SHARE).unwrap_or(usize::MAX);
         Self {
+            planned_cores: cores(&ctx.hub.env),
             ctx,
             start,
             start_wall_ns,
@@ -185,13 +188,8 @@ impl Monitor {
         };
         if self.ctx.operator.is_none() {
             let settings = self.ctx.settings.load();
-            let configured: BTreeSet<_> =
-                settings.options.accounts.iter().map(|a| &a.name).collect();
             accounts.retain(|account| {
-                configured.contains(&account.name)
-                    || account.is_system
-                    || account.name == GLOBAL_ACCOUNT
-                    || account.stats.clients.load(Ordering::Relaxed) > 0
+                settings.is_configured(account) || account.stats.clients.load(Ordering::Relaxed) > 0
             });
         }
         accounts

@@ -5,7 +5,7 @@ use super::jetstream::{Config, Limits, Stats};
 use super::json::{Time, float};
 use super::meta_cluster::MetaCluster;
 use super::varz::ByPeer;
-use crate::base::container::{cores, go_memory_limit};
+use crate::base::container::go_memory_limit;
 use crate::base::host::Resources;
 use crate::base::json::is_zero;
 use crate::broker::Account;
@@ -175,7 +175,7 @@ impl Statsz {
                     limits: Limits::of(&ctx.options.load().limits),
                 }
             }),
-            gomaxprocs: cores(&monitor.ctx.hub.env),
+            gomaxprocs: monitor.planned_cores,
             gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
         }
     }

@@ -6,7 +6,7 @@ use super::json::{Seconds, Time, float, uptime};
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::auth::claims;
-use crate::base::container::{cores, go_memory_limit};
+use crate::base::container::go_memory_limit;
 use crate::base::fs::GateStats;
 use crate::base::host::Resources;
 use crate::base::json::is_zero;
@@ -341,7 +341,7 @@ impl Process {
             uptime: uptime(i64::try_from(age.as_nanos()).unwrap_or(i64::MAX)),
             mem: resources.memory,
             cores: resources.cores,
-            gomaxprocs: cores(&monitor.ctx.hub.env),
+            gomaxprocs: monitor.planned_cores,
             gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
             cpu: monitor.usage.cpu_percent(),
         }

@@ -583,6 +583,9 @@ pub(super) fn settings(
         mqtt,
         checker_ids: ids.clone(),
         loaded_ns: env.clock().wall_ns(),
+        account_indexes: Arc::new(
+            options.accounts.iter().map(|it| it.name.clone()).zip(0..).collect(),
+        ),
         options,
     })
 }

@@ -58,11 +58,16 @@ struct Bounded {
 
 impl Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.text.len() + bytes.len() > self.max {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         self.text.extend_from_slice(bytes);
-        Ok(bytes.len())
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -108,6 +113,10 @@ impl<F: Formatter> Formatter for Escaping<F> {
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
+        // Most texts are ASCII, which needs no decoding.
+        if fragment.bytes().all(|byte| !matches!(byte, b'<' | b'>' | b'&' | 0x80..)) {
+            return writer.write_all(fragment.as_bytes());
+        }
         let escaped = |c| match c {
             '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => true,
             '\u{fffd}' => self.escape_fffd,

@@ -7,7 +7,6 @@ use crate::auth::authenticator::{Attempt, Identity, Refusal, Who};
 use crate::auth::claims::authorization::{self, Request, Tls, to_pem};
 use crate::auth::claims::{self, User};
 use crate::auth::users::ConnectionType;
-use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::{Account, CloseReason};
 use crate::config::options::Options;
 use crate::conn::callout::{Asking, Callout, Named, decides};
@@ -87,8 +86,8 @@ impl Session {
         });
         let admitted = until_closed(&client.endpoint, deciding).await?.and_then(|admitted| {
             let name = admitted.identity.account.as_deref().unwrap_or_default();
-            let options = &ctx.settings.load().options;
-            match ctx.accounts.get(name).filter(|account| is_configured(options, account)) {
+            let settings = ctx.settings.load();
+            match ctx.accounts.get(name).filter(|account| settings.is_configured(account)) {
                 Some(_) => Ok(admitted),
                 None => Err(Refusal::Claims {
                     detail: format!("no valid account {name:?} for auth callout response"),
@@ -225,13 +224,6 @@ impl Session {
             observer.refused_by(&self.who.client, account, reason);
         }
     }
-}
-
-/// Whether an account is still in the configuration. The broker keeps those that a reload removes.
-pub(super) fn is_configured(options: &Options, account: &Account) -> bool {
-    account.is_system
-        || account.name == GLOBAL_ACCOUNT
-        || options.accounts.iter().any(|one| one.name == account.name)
 }
 
 /// Whether the `leafnodes` block has users of its own, which take the place of the callout.

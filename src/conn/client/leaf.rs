@@ -1,6 +1,6 @@
 //! Leaf nodes authenticate as clients do.
 
-use super::callout::{has_leaf_users, is_configured};
+use super::callout::has_leaf_users;
 use super::handshake::Opened;
 use super::session::Session;
 use super::{Client, Snapshot};
@@ -140,7 +140,7 @@ impl LeafLogin {
         let options = ctx.settings.load().options.clone();
         let stays = if self.is_from_callout() && !has_leaf_users(&options) {
             // The callout service admits users that are not in the configuration.
-            is_configured(&options, &self.account)
+            ctx.settings.load().is_configured(&self.account)
         } else {
             let proven = session.identify(&self.options, self.proof.clone()).await?;
             self.publish_rate = proven.publish_rate;

@@ -155,14 +155,21 @@ impl Wanted<'_> {
     /// The number of clients in the account or on the server, and those that may be wanted.
     fn open_clients(&self, monitor: &Monitor) -> (usize, Vec<Arc<crate::conn::Client>>) {
         let (registry, accounts) = (&monitor.ctx.registry, &monitor.ctx.accounts);
-        let clients = match (self.account, self.cid) {
-            ("", 0) => registry.all(),
-            ("", cid) => return (registry.num_open(), Vec::from_iter(registry.get(cid))),
-            (name, _) => {
-                accounts.get(name).map(|it| registry.of_account(it.id)).unwrap_or_default()
-            }
+        let is_filtered = self.cid > 0
+            || [self.user, self.mqtt_client, self.subject].iter().any(|it| !it.is_empty());
+        // The registry is sorted by id, so later clients cannot be on such a page.
+        let max = match self.sort == SortBy::Cid && !is_filtered {
+            true => self.offset.saturating_add(self.limit),
+            false => usize::MAX,
         };
-        (clients.len(), clients)
+        match (self.account, self.cid) {
+            ("", 0) => registry.oldest(max),
+            ("", cid) => (registry.num_open(), Vec::from_iter(registry.get(cid))),
+            (name, _) => accounts
+                .get(name)
+                .map(|it| registry.oldest_of_account(it.id, max))
+                .unwrap_or_default(),
+        }
     }
 
     /// Returns the connection count before the finer filters, and the matching connections.
