@@ -101,10 +101,16 @@ impl Server {
 
     /// The bytes of the files in a folder of the first process's store.
     pub fn stored_bytes(&self, dir: &str) -> Result<u64> {
-        let files =
-            std::fs::read_dir(self.nodes[0].folder.path().join("store/jetstream").join(dir));
-        let files = files.map_err(|e| format!("{dir}: {e}"))?;
-        Ok(files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum())
+        fn below(dir: &Path) -> std::io::Result<u64> {
+            let bytes = |entry: std::fs::DirEntry| match entry.metadata()? {
+                found if found.is_dir() => below(&entry.path()),
+                found => Ok(found.len()),
+            };
+            // The server may be removing some.
+            Ok(std::fs::read_dir(dir)?.flatten().flat_map(bytes).sum())
+        }
+        let path = self.nodes[0].folder.path().join("store/jetstream").join(dir);
+        below(&path).map_err(|e| format!("{dir}: {e}"))
     }
 
     /// The end of what each process has logged.
@@ -171,8 +177,10 @@ fn spawn(binary: &Path, arguments: &[OsString], folder: &Path) -> Result<Child> 
 /// our child (`-D`), and its other system calls are not stopped.
 fn delaying_syncs(binary: &Path, delay: Duration) -> Vec<OsString> {
     let (calls, delay) = ("fsync,fdatasync", delay.as_micros());
+    // strace stops a new thread at every call until its first traced one. Threads begin with these.
+    let traced = format!("{calls},set_robust_list,sigaltstack");
     let options = format!(
-        "-D -f --seccomp-bpf -o /dev/null -e trace={calls} -e inject={calls}:delay_exit={delay}"
+        "-D -f --seccomp-bpf -o /dev/null -e trace={traced} -e inject={calls}:delay_exit={delay}"
     );
     options.split(' ').map(OsString::from).chain([binary.into()]).collect()
 }

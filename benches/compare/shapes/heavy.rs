@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::publish::{GROUPS, memory, message, messages};
+use super::publish::{GROUPS, memory, messages};
 use super::read::{durable, reply};
-use super::run::{Run, connect, same, until};
+use super::run::{Run, connect, same};
 use super::{Shape, shape};
 use crate::Result;
 use crate::client::{Request, document};
@@ -14,13 +14,6 @@ pub const SHAPES: &[Shape] = &[
     shape("info-subjects", 200_000, "# subjects in infos", |run| subjects(run, json!({}))),
     shape("info-subjects-memory", 200_000, "# in memory", |run| subjects(run, memory())),
     shape("info-filter", 100_000, "infos with 1 % of # subjects", filtered),
-    shape("purge-wildcard", 100_000, "four fifths of # subjects purged at once", purge),
-    shape("purge-keep", 500_000, "a purge that keeps a tenth of # messages", |run| {
-        shrink(run, "STREAM.PURGE.S", json!({ "keep": run.size / 10 }))
-    }),
-    shape("limit-lower", 500_000, "max_msgs lowered to a tenth of #", |run| {
-        shrink(run, "STREAM.UPDATE.S", run.stream("S", json!({ "max_msgs": run.size / 10 })).1)
-    }),
     shape("backup", 200_000, "# messages backed up and restored", backup),
     shape("interest-delete", 50_000, "consumers deleted beside a backlog of #", interest),
     shape("interest-release", 50_000, "a consumer deleted with half of # messages", release),
@@ -52,29 +45,6 @@ fn filtered(run: &mut Run) -> Result<Sample> {
     run.measure_with_bystander(size, |run| {
         (0..GROUPS)
             .try_for_each(|n| same("subjects", listed(run, &format!("S.{n}.*"), 0)?, size / GROUPS))
-    })
-}
-
-fn purge(run: &mut Run) -> Result<Sample> {
-    let size = run.size;
-    run.begin(json!({}))?;
-    run.fill((0..size).map(|n| message(format!("S.{}.{n}", (n % 5).min(1)), n)))?;
-    run.measure_with_bystander(size, |run| {
-        let answer = run.api.request("STREAM.PURGE.S", &json!({ "filter": "S.1.*" }))?;
-        same("purged", &answer["purged"], size / 5 * 4)
-    })
-}
-
-/// Sends a request that leaves a tenth of the messages.
-fn shrink(run: &mut Run, subject: &str, body: Value) -> Result<Sample> {
-    run.begin_filled(json!({}), GROUPS)?;
-    let stored = |run: &Run| run.server.stored_bytes("$G/streams/S/msgs");
-    // A block of up to 8 MiB stays for the sake of its last messages.
-    let due = stored(run)? / 10 + (12 << 20);
-    run.measure(run.size, |run| {
-        run.api.request(subject, &body)?;
-        until(|| same("the space is free", stored(run)? <= due, true))?;
-        run.await_messages("S", run.size / 10)
     })
 }
 

@@ -6,7 +6,7 @@
 //! ```text
 //! buckets.rs, streams.rs, consumers.rs, acks.rs   the shapes
 //! heavy.rs, copies.rs, assets.rs, logins.rs
-//! queries.rs, subscribers.rs
+//! queries.rs, purges.rs, subscribers.rs, monitoring.rs
 //! setup.rs, operator.rs                           the configuration of their servers
 //! run.rs                                          waits for the servers, and measures
 //! publish.rs, read.rs                             the steps that shapes are made of
@@ -20,8 +20,10 @@ mod consumers;
 mod copies;
 mod heavy;
 mod logins;
+mod monitoring;
 mod operator;
 mod publish;
+mod purges;
 mod queries;
 mod read;
 mod run;
@@ -97,12 +99,14 @@ pub fn scenarios(args: &Args) -> Vec<Scenario> {
         streams::SHAPES,
         queries::SHAPES,
         heavy::SHAPES,
+        purges::SHAPES,
         copies::SHAPES,
         consumers::SHAPES,
         acks::SHAPES,
         assets::SHAPES,
         logins::SHAPES,
         subscribers::SHAPES,
+        monitoring::SHAPES,
     ];
     let scenario = |shape: Shape| {
         let size = if args.large { shape.large? } else { shape.size };

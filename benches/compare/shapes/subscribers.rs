@@ -11,23 +11,24 @@ pub const SHAPES: &[Shape] = &[
     shape("importers", 2000, "messages to one of # importing accounts", importers)
         .with(Feature::Importers),
     shape("importers-wide", 500, "the same if # import all and subscribe to a part", |run| {
-        let _others = (1..run.size).map(|n| tenant(run, n)).collect::<Result<Vec<_>>>()?;
+        let _others = (1..run.size).map(|n| tenant(&run.target, n)).collect::<Result<Vec<_>>>()?;
         importers(run)
     })
     .with(Feature::WideImporters),
     shape("queue-churn", 5000, "inboxes come and go beside a queue group of #", queue_churn),
 ];
 
-fn tenant(run: &Run, n: u64) -> Result<Conn> {
+/// Connects in the n-th importing account, and subscribes to its subjects.
+pub fn tenant(target: &Target, n: u64) -> Result<Conn> {
     let login = Some((format!("tenant{n}"), "tenant".into()));
-    let mut tenant = Target { login, ..run.target.clone() }.connect()?;
+    let mut tenant = Target { login, ..target.clone() }.connect()?;
     tenant.send(format!("SUB tenant.{n}.> 1\r\n").as_bytes())?;
     tenant.sync()?;
     Ok(tenant)
 }
 
 fn importers(run: &mut Run) -> Result<Sample> {
-    let (rounds, batch, mut tenant) = (200, 100, tenant(run, 0)?);
+    let (rounds, batch, mut tenant) = (200, 100, tenant(&run.target, 0)?);
     let mut publisher = run.target.connect()?;
     run.measure(rounds * batch, |_| {
         (0..rounds).try_for_each(|round| {
