@@ -34,7 +34,6 @@ use super::hash::KeyedHash;
 use super::layout;
 use super::record::{Kind, append_skipped, append_tombstone};
 use super::recover::{self, Cause, Damage, Options, RecoverError, Recovered, Remedy};
-use super::replace;
 use crate::base::fs::{Fs, OpenMode};
 use crate::model::StoreCompression;
 use std::collections::{BTreeMap, BTreeSet};
@@ -176,13 +175,7 @@ fn finish_interrupted_purge(fs: &dyn Fs, dir: &Path) -> Result<Option<Purge>, Fi
         }
         sync_dir(fs, dir)?;
     }
-    let trash = dir.join(layout::PURGED_MESSAGES);
-    if replace::is_there(fs, &trash).map_err(FileError::io(&trash))? {
-        // A killed process may not have synced its renames. A power cut would then undo them, and
-        // give this name back to the folder in use.
-        sync_dir(fs, dir)?;
-        remove_all(fs, &trash)?;
-    }
+    remove_all(fs, &dir.join(layout::PURGED_MESSAGES))?;
     Ok(purge)
 }
 

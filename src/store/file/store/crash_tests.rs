@@ -276,29 +276,54 @@ fn purges_of_unsynced_blocks_keep_the_last_sequence() {
     }
 }
 
+fn reopen(fs: &CrashFs) -> FileStore {
+    let env = Env::simulated_on(2, Arc::new(fs.clone()));
+    FileStore::open(&env, Path::new(DIR), options(None), NOW_NS).unwrap().store
+}
+
+fn with_a_message() -> (CrashFs, FileStore) {
+    let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
+    let (fs, mut run) =
+        (CrashFs::default(), Run { options: options(None), config, seen: Vec::new() });
+    assert!(!run.go(&fs, &[Step::Store(0, 1), Step::Sync]));
+    (fs.clone(), reopen(&fs))
+}
+
 #[test]
 fn a_power_cut_after_a_killed_purge_keeps_later_messages() {
-    let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
-    let mut run = Run { options: options(None), config, seen: Vec::new() };
-    let open = |fs: &CrashFs| {
-        let env = Env::simulated_on(2, Arc::new(fs.clone()));
-        FileStore::open(&env, Path::new(DIR), options(None), NOW_NS).unwrap().store
-    };
     for at in 1.. {
-        let fs = CrashFs::default();
-        assert!(!run.go(&fs, &[Step::Store(0, 1), Step::Sync]));
-        let mut store = open(&fs);
+        let (fs, mut store) = with_a_message();
         fs.fail_at(at, Fault::Freeze);
         if store.purge().is_ok() {
             break;
         }
         let fs = fs.kill();
-        let mut store = open(&fs);
+        let mut store = reopen(&fs);
         store.store(NewMessage { subject: b"new", ..NewMessage::default() }, NOW_NS).unwrap();
         store.sync().unwrap();
         let synced = look(&mut store).unwrap();
         for seed in 0..16 {
-            assert_eq!(look(&mut open(&fs.crash(seed))).unwrap(), synced, "killed at {at}");
+            assert_eq!(look(&mut reopen(&fs.crash(seed))).unwrap(), synced, "killed at {at}");
+        }
+    }
+}
+
+#[test]
+fn a_sync_beside_a_failed_purge_reports_only_what_is_durable() {
+    for at in 1.. {
+        let (fs, mut store) = with_a_message();
+        for _ in 0..2 {
+            let large = NewMessage { subject: b"a", payload: &[0; 300], ..NewMessage::default() };
+            store.store(large, NOW_NS).unwrap();
+        }
+        let sync = store.begin_sync().unwrap();
+        fs.fail_at(at, Fault::Io);
+        if store.purge().is_ok() {
+            break;
+        }
+        assert_eq!(sync.run().unwrap(), 3);
+        for seed in 0..16 {
+            assert_eq!(reopen(&fs.crash(seed)).last_seq(), 3, "failed at {at}");
         }
     }
 }

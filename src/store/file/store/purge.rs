@@ -18,8 +18,8 @@ use crate::store::stream::{Filter, StoreError};
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
 
 /// `compact` rewrites a mostly dead block at once if its file is larger than this.
 const COMPACT_LEN: u64 = 2 << 20;
@@ -47,8 +47,10 @@ impl FileStore {
             gone(fs.remove_dir_all(left_over))?;
         }
         let block = self.make_only_block(&trash, last_seq)?;
-        // Each rename takes the name that the one before has freed, so a crash keeps their order.
         fs.rename(&trash, &new)?;
+        // A sync in progress succeeds once its files have moved, so the purge must be durable first.
+        fs.sync_dir(&self.dir)?;
+        self.syncing = Weak::new();
         std::mem::take(&mut self.folder).leave();
         fs.rename(&self.disk.dir, &trash)?;
         fs.rename(&new, &self.disk.dir)?;
