@@ -42,12 +42,18 @@ pub fn value<'a>(block: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {
 /// Offset of the line that begins with `key:`. The key may also occur in a value or within a longer
 /// key; those do not count.
 fn key_index(block: &[u8], key: &[u8]) -> Option<usize> {
-    // Most messages have no headers, and preparing a search takes time.
+    /// Up to this length, visiting each line takes less time than preparing a search.
+    const SHORT: usize = 512;
     if key.is_empty() || block.is_empty() {
         return None;
     }
-    memmem::find_iter(block, key)
-        .find(|at| block[..*at].ends_with(CRLF) && block.get(at + key.len()) == Some(&b':'))
+    let is_key =
+        |at: &usize| block.get(at + key.len()) == Some(&b':') && block[..*at].ends_with(CRLF);
+    if block.len() > SHORT {
+        return memmem::find_iter(block, key).find(is_key);
+    }
+    let mut lines = memchr::memchr_iter(b'\n', block).map(|end| end + 1);
+    lines.find(|at| is_key(at) && block[*at..].starts_with(key))
 }
 
 /// Appends a header, even if the key already exists. An empty block first gets its version line.
@@ -320,6 +326,14 @@ mod tests {
         append(&mut b, b"bad key", b"x");
         append(&mut b, b"a", b"");
         assert_eq!(b, b"NATS/1.0\r\na: 1  2\r\na: \r\n\r\n");
+    }
+
+    proptest! {
+        #[test]
+        fn the_length_of_a_block_does_not_change_a_look_up(text in "(\r\n|[ab: \n]){0,40}", key in "[ab]{1,2}") {
+            let long = format!("{text}\r\n{}", "x".repeat(600));
+            prop_assert_eq!(value(text.as_bytes(), key.as_bytes()), value(long.as_bytes(), key.as_bytes()));
+        }
     }
 
     #[test]
