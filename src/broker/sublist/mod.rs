@@ -148,10 +148,26 @@ impl Sublist {
 
     /// Whether [`Sublist::collect`] finds these very subscriptions, in this order.
     pub(super) fn still_matches(&self, subject: &[u8], before: &[Arc<Subscription>]) -> bool {
-        let mut before = before.iter();
-        let differs =
-            |sub: &Arc<Subscription>| before.next().is_none_or(|it| !Arc::ptr_eq(it, sub));
-        self.find(subject, differs).is_none() && before.next().is_none()
+        /// The subscriptions that are yet to be found; `None` after a difference.
+        struct Rest<'a>(Option<&'a [Arc<Subscription>]>);
+        impl Collect for Rest<'_> {
+            fn plain(&mut self, subs: &[Arc<Subscription>]) {
+                self.0 = self.0.and_then(|all| {
+                    let (next, rest) = all.split_at_checked(subs.len())?;
+                    // Without an early exit, the compiler compares several addresses at once.
+                    let address = |sub: &Arc<Subscription>| Arc::as_ptr(sub).addr();
+                    let bits = next.iter().zip(subs).map(|(old, new)| address(old) ^ address(new));
+                    (bits.fold(0, |all, one| all | one) == 0).then_some(rest)
+                });
+            }
+
+            fn group(&mut self, members: &[Arc<Subscription>]) {
+                self.plain(members);
+            }
+        }
+        let mut rest = Rest(Some(before));
+        self.collect(subject, &mut rest);
+        rest.0.is_some_and(<[_]>::is_empty)
     }
 
     /// Makes every cached result stale (mappings or permissions changed).
