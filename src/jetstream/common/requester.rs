@@ -2,11 +2,15 @@
 
 use crate::base::json;
 use crate::base::limits::{PROPOSED_TAGS_MAX, PROPOSED_TEXT_MAX};
-use serde::{Deserialize, Serialize};
+use crate::base::lock::{Mutex, Rank};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value};
+use std::sync::Arc;
 
 /// The fields that say for whom and where a request is carried out.
 const PLACE: [&str; 3] = ["acc", "svc", "cluster"];
+/// Most bytes of a description that [`LastRequester`] keeps.
+const REMEMBERED_MAX: usize = 4096;
 
 fn shortened(value: &Value) -> Value {
     match value {
@@ -16,21 +20,58 @@ fn shortened(value: &Value) -> Value {
     }
 }
 
-/// The requesting client, as its server describes it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Requester(pub Map<String, Value>);
+/// The requesting client, as its server describes it. Clones share the description.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(from = "Map<String, Value>")]
+pub struct Requester(Arc<Map<String, Value>>);
+
+impl From<Map<String, Value>> for Requester {
+    fn from(fields: Map<String, Value>) -> Self {
+        Self(Arc::new(fields))
+    }
+}
+
+impl Serialize for Requester {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Map::serialize(&self.0, serializer)
+    }
+}
+
+/// The description that was read last. Every server reads each request's, and a client's requests
+/// often come in a row.
+#[derive(Debug)]
+pub struct LastRequester(Mutex<(Box<[u8]>, Requester)>);
+
+impl Default for LastRequester {
+    fn default() -> Self {
+        Self(Mutex::new(Rank::Leaf, Default::default()))
+    }
+}
+
+impl LastRequester {
+    /// The same as [`Requester::read`].
+    pub fn read(&self, info: &[u8]) -> Requester {
+        let last = Some(self.0.lock()).filter(|last| *last.0 == *info).map(|last| last.1.clone());
+        last.unwrap_or_else(|| {
+            let requester = Requester::read(info);
+            if info.len() <= REMEMBERED_MAX {
+                *self.0.lock() = (info.into(), requester.clone());
+            }
+            requester
+        })
+    }
+}
 
 impl Requester {
     /// Reads the client's description from a request.
     pub fn read(info: &[u8]) -> Self {
-        json::from_slice(info).map(Self).unwrap_or_default()
+        json::from_slice(info).unwrap_or_default()
     }
 
     /// A requester that names only an account.
     pub fn of_account(account: &str, cluster: &str) -> Self {
         let fields = [("acc", account), ("cluster", cluster)];
-        Self(fields.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect())
+        Map::from_iter(fields.map(|(key, value)| (key.to_owned(), value.into()))).into()
     }
 
     fn text(&self, key: &str) -> &str {
@@ -46,8 +87,9 @@ impl Requester {
     /// The same client, acting for another account.
     #[must_use]
     pub fn for_account(mut self, account: &str) -> Self {
-        self.0.remove("svc");
-        self.0.insert("acc".to_owned(), account.into());
+        let fields = Arc::make_mut(&mut self.0);
+        fields.remove("svc");
+        fields.insert("acc".to_owned(), account.into());
         self
     }
 
@@ -60,7 +102,7 @@ impl Requester {
     #[must_use]
     pub fn in_cluster(mut self, cluster: &str) -> Self {
         if self.cluster().is_empty() {
-            self.0.insert("cluster".to_owned(), cluster.into());
+            Arc::make_mut(&mut self.0).insert("cluster".to_owned(), cluster.into());
         }
         self
     }
@@ -80,7 +122,7 @@ impl Requester {
             name if name == "alts" || PLACE.contains(&name) => Some((key.clone(), value.clone())),
             _ => Some((key.clone(), shortened(value))),
         };
-        Self(self.0.iter().filter_map(field).collect())
+        Map::from_iter(self.0.iter().filter_map(field)).into()
     }
 
     /// The size of the fields that a snapshot does not keep, about as JSON, bytes.
@@ -92,17 +134,21 @@ impl Requester {
     /// The description for advisories.
     #[must_use]
     pub fn for_advisory(&self) -> Self {
-        let mut fields = self.0.clone();
-        fields.retain(|key, _| key != "jwt" && key != "alts");
-        Self(fields)
+        self.only(|key| key != "jwt" && key != "alts")
     }
 
     /// A copy with only the fields that a snapshot keeps.
     #[must_use]
     pub fn for_snapshot(&self) -> Self {
-        let mut fields = self.0.clone();
-        fields.retain(|key, _| PLACE.contains(&key.as_str()));
-        Self(fields)
+        self.only(|key| PLACE.contains(&key))
+    }
+
+    fn only(&self, is_kept: impl Fn(&str) -> bool) -> Self {
+        if self.0.keys().all(|key| is_kept(key)) {
+            return self.clone();
+        }
+        let kept = self.0.iter().filter(|(key, _)| is_kept(key));
+        Map::from_iter(kept.map(|(key, value)| (key.clone(), value.clone()))).into()
     }
 }
 
@@ -110,6 +156,19 @@ impl Requester {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_request_never_gets_the_account_of_the_last_one() {
+        let last = LastRequester::default();
+        let (a, b) = (r#"{"acc":"A"}"#, r#"{"acc":"B"}"#);
+        for (info, account) in
+            [("", ""), (a, "A"), (a, "A"), (b, "B"), ("{", ""), (a, "A"), ("", "")]
+        {
+            let requester = last.read(info.as_bytes());
+            assert_eq!(requester.account(), account);
+            assert_eq!(requester.for_account("C").account(), "C");
+        }
+    }
 
     #[test]
     fn a_proposal_keeps_the_whole_account_and_little_of_the_client() {

@@ -28,7 +28,7 @@ use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
 use crate::jetstream::api;
 use crate::jetstream::assets::Assets;
 use crate::jetstream::common::request::Request;
-use crate::jetstream::common::requester::Requester;
+use crate::jetstream::common::requester::{LastRequester, Requester};
 use crate::jetstream::context::Context;
 use crate::jetstream::group::Node;
 use crate::jetstream::meta::Cluster;
@@ -79,6 +79,7 @@ pub struct ClusterApi {
     /// This server's member of the meta group.
     pub meta: Arc<Cluster>,
     deferred: Deferred,
+    last_requester: LastRequester,
     ignored: Mutex<reminders::IgnoredRequests>,
     /// The last result of [`ClusterApi::creation_time`].
     last_created_ns: Mutex<i64>,
@@ -126,6 +127,7 @@ impl ClusterApi {
             assets: meta.assets.clone(),
             meta,
             deferred: Deferred::default(),
+            last_requester: LastRequester::default(),
             ignored: Mutex::new(Rank::Leaf, Default::default()),
             last_created_ns: Mutex::new(Rank::Leaf, 0),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
@@ -175,7 +177,7 @@ impl ClusterApi {
         let relayed = match asker(arrival, by) {
             Asker::Nobody => return,
             Asker::Own => None,
-            Asker::Described(info) => Some(Requester::read(info)),
+            Asker::Described(info) => Some(self.last_requester.read(info)),
         };
         let system = by.scope.account.name.as_str();
         let name = relayed.as_ref().map_or(system, Requester::account).to_owned();
