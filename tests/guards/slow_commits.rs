@@ -27,12 +27,23 @@ fn replicated(servers: &[Server], mut config: Value) -> Client {
 /// the events that follow a slow one leave the route anyway.
 fn fill(client: &mut Client, prefix: &str) {
     for n in 1..=SUBJECTS {
-        let subject = format!("{prefix}.{n}.a");
+        let subject = format!("{prefix}.{n}{}", tokens(n % 2 * u64::MAX));
         match n % 20 {
             0 => assert_eq!(client.request(&subject, "", "").json()["seq"], n),
             _ => client.publish(&subject, "", "", ""),
         }
     }
+}
+
+/// Ten tokens that spell these bits.
+fn tokens(bits: u64) -> String {
+    (0..10).map(|at| if (bits >> at) & 1 == 0 { ".a" } else { ".b" }).collect()
+}
+
+/// A pattern that matches none of the subjects of [`fill`], for `n` from 1 to 1,022. Half of them
+/// have each of its tokens, so the store's Bloom filters do not rule it out.
+fn slow_pattern(n: u64) -> String {
+    format!("s.*{}", tokens(n))
 }
 
 fn state(client: &mut Client, name: &str) -> Value {
@@ -41,7 +52,7 @@ fn state(client: &mut Client, name: &str) -> Value {
 
 #[test]
 fn one_slow_commit_holds_up_no_other_stream() {
-    const ROLLUPS: u64 = 1000;
+    const ROLLUPS: u64 = 500;
     let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
     let mut bystander = servers[0].client("b");
     create(&mut bystander, "B", json!({"num_replicas": 2, "storage": "memory"}));
@@ -56,7 +67,7 @@ fn one_slow_commit_holds_up_no_other_stream() {
             if n == ROLLUPS { (&*inbox, "Nats-Batch-Commit: 1\r\n") } else { ("", "") };
         let batch = format!("Nats-Batch-Id: b\r\nNats-Batch-Sequence: {n}\r\n{end}");
         let headers = format!("NATS/1.0\r\nNats-Rollup: sub\r\n{batch}\r\n");
-        client.publish(&format!("s.*.none{n}"), reply, &headers, "");
+        client.publish(&slow_pattern(n), reply, &headers, "");
     }
     client.flush();
     (1..=10).for_each(|seq| assert_eq!(bystander.request("B", "", "").json()["seq"], seq));
@@ -116,8 +127,8 @@ fn a_slow_source_does_not_hold_its_route() {
         (state(&mut far, "C")["last_seq"] != SUBJECTS).then_some(())
     });
     // The origin has few subjects, so it is much faster.
-    (2..ROLLUPS).for_each(|n| near.publish(&format!("s.*.none{n}"), "", ROLLUP, ""));
-    assert_eq!(near.request("s.*.none", ROLLUP, "").json()["seq"], ROLLUPS);
+    (2..ROLLUPS).for_each(|n| near.publish(&slow_pattern(n), "", ROLLUP, ""));
+    assert_eq!(near.request(&slow_pattern(ROLLUPS), ROLLUP, "").json()["seq"], ROLLUPS);
     near.publish("hop", "", "", "last");
     while far.next(hops).body != b"last" {}
     let all = SUBJECTS + ROLLUPS;
