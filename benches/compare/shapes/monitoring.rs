@@ -1,5 +1,8 @@
 //! Small monitoring requests beside many connections, each in an account of its own.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::run::{Run, same};
@@ -48,6 +51,10 @@ fn ask(
 ) -> Result<Sample> {
     let (target, due) = (&run.target, due.into());
     let _tenants = crowd::open(run.size as usize, |n| tenant(target, n as u64))?;
+    if run.replicas > 1 {
+        // Servers that have just met ask each other about every account, and no event marks the end.
+        sleep(Duration::from_secs(3));
+    }
     run.system.send(&Request::new("$SYS.REQ.USER.INFO", ""), Some(0));
     let user = run.system.receive(document)?;
     let id = user["server"]["id"].as_str().ok_or("an answer without its server")?;
