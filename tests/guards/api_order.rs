@@ -51,3 +51,40 @@ fn streams_hand_their_subjects_on_in_the_order_of_the_requests() {
     let answers = at_once(&mut Client::connect(server.port, &json!({})), &requests);
     assert!(answers.iter().all(|(_, answer)| answer["error"].is_null()), "{answers:?}");
 }
+
+#[test]
+fn streams_that_are_created_together_count_against_each_other() {
+    let account =
+        "A { users: [{user: a, password: a}], jetstream: {max_streams: 5, max_file: 3000} }";
+    let mut server = Server::start(&format!("{JETSTREAM}\naccounts {{ {account} }}"));
+    let creations = [
+        (json!({"name": "FIRST"}), 0),
+        (json!({"name": "A", "subjects": ["a.*"], "max_bytes": 2000}), 0),
+        (json!({"name": "OVERLAPS", "subjects": ["a.b"]}), 10065),
+        (json!({"name": "LARGE", "max_bytes": 2000}), 10047),
+        (json!({"name": "MALFORMED", "subjects": 1}), 10025),
+        (json!({"name": "MEMORY", "storage": "memory"}), 0),
+        (json!({"name": "MIRROR", "mirror": {"name": "A"}}), 0),
+        (json!({"name": "FIRST"}), 0),
+        (json!({"name": "A"}), 10058),
+        (json!({"name": "LAST", "first_seq": 7}), 0),
+        (json!({"name": "SURPLUS"}), 10027),
+    ];
+    let request = |config: &Value| {
+        (format!("STREAM.CREATE.{}", config["name"].as_str().unwrap()), config.clone())
+    };
+    let requests: Vec<_> = creations.iter().map(|(config, _)| request(config)).collect();
+    let login = json!({"user": "a", "pass": "a"});
+    for (at, (n, answer)) in
+        at_once(&mut Client::connect(server.port, &login), &requests).iter().enumerate()
+    {
+        let code = answer["error"]["err_code"].as_u64().unwrap_or(0);
+        assert_eq!((*n, code), (at, creations[at].1), "{answer}");
+    }
+    server.stop();
+    server.run();
+    let mut client = Client::connect(server.port, &login);
+    let names = client.api_ok("STREAM.NAMES", &Value::Null);
+    assert_eq!(names["streams"], json!(["A", "FIRST", "LAST", "MIRROR"]));
+    assert_eq!(client.request("LAST", "", "").json()["seq"], 7);
+}

@@ -172,7 +172,7 @@ impl Fs for GatedFs {
     }
 
     fn sync_together(&self, files: &[Box<dyn File>], dirs: &[PathBuf]) -> io::Result<()> {
-        // Each file acquires its own permit. The few directories go without: holding a permit here
+        // Each file acquires its own permit. Directories go without: holding a permit here
         // could starve the files.
         self.fs.sync_together(files, dirs)
     }

@@ -6,9 +6,12 @@ use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Most slices in one system call (`IOV_MAX` on Linux, macOS and FreeBSD).
 const PARTS_MAX: usize = 1024;
+/// Most threads of one [`Fs::sync_together`].
+const SYNC_THREADS_MAX: usize = 32;
 
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -237,19 +240,21 @@ impl Fs for OsFs {
         // Sync concurrently, so that the file system covers all with one journal commit.
         let files = files.iter().map(|file| Sync::File(&**file));
         let all: Vec<Sync<'_>> = files.chain(dirs.iter().map(|dir| Sync::Dir(dir))).collect();
-        let Some((first, others)) = all.split_first() else { return Ok(()) };
+        let next = AtomicUsize::new(0);
+        let take = || all.get(next.fetch_add(1, Ordering::Relaxed));
+        let run = || std::iter::from_fn(take).try_for_each(Sync::run);
         std::thread::scope(|scope| {
-            let started = others.iter().map(|one| {
-                let thread = std::thread::Builder::new().name("sync".to_owned());
-                (one, thread.spawn_scoped(scope, || one.run()))
-            });
-            let started: Vec<_> = started.collect();
-            first.run()?;
-            started.into_iter().try_for_each(|(one, thread)| match thread {
-                Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-                // Spawning failed, so sync on this thread.
-                Err(_) => one.run(),
-            })
+            // A fast disk is done before all have started. Those that run do the work of any that cannot.
+            let wanted = (1..all.len().min(SYNC_THREADS_MAX))
+                .take_while(|_| next.load(Ordering::Relaxed) + 1 < all.len());
+            let start = |_| {
+                std::thread::Builder::new().name("sync".to_owned()).spawn_scoped(scope, run).ok()
+            };
+            let started: Vec<_> = wanted.map_while(start).collect();
+            run()?;
+            started
+                .into_iter()
+                .try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
         })
     }
 

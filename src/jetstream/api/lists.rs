@@ -153,13 +153,14 @@ fn page_of_streams(
     let request: StreamNamesRequest = call.optional_body()?;
     bounds::check_filters([&request.subject])?;
     let filter = request.subject.as_bytes();
-    let streams = if filter.is_empty() {
+    let mut streams: Vec<_> = if filter.is_empty() {
         catalog.iter().cloned().collect()
     } else {
         let collides = |own: &String| subject::collide(own.as_bytes(), filter);
         let candidates = catalog.candidates(std::slice::from_ref(&request.subject));
         candidates.filter(|stream| stream.subjects.iter().any(collides)).cloned().collect()
     };
+    streams.retain(|stream| !catalog.is_pending(&stream.name));
     Ok(Page::of(streams, request.offset, limit))
 }
 

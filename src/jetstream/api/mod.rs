@@ -11,6 +11,7 @@ mod account;
 mod call;
 pub mod cluster;
 mod consumers;
+mod creations;
 mod direct;
 mod leaders;
 mod linearizable;
@@ -34,7 +35,7 @@ pub use subjects::serve;
 
 use crate::base::tasks;
 use crate::broker::{Account, Posts, service};
-use crate::jetstream::common::request::{Guard, Lane, Pushed, Request};
+use crate::jetstream::common::request::{Guard, Lane, Pushed, Request, Taken};
 use crate::jetstream::common::response::{
     self, Answer, PREFIX, RESET, RequestParts, envelope, time_response,
 };
@@ -81,6 +82,8 @@ enum Role {
 
 /// A successful message get publishes no audit advisory and is not counted as an API request.
 const MSG_GET: &str = "stream_msg_get";
+
+const CREATE: &str = "stream_create";
 
 /// The delay before an [`Outcome::Late`] error is sent.
 const LATE: Duration = Duration::from_millis(500);
@@ -156,8 +159,7 @@ fn start_worker(account: &Arc<JsAccount>, lane: Lane) {
             if taken.needs_worker {
                 start_worker(&account, lane);
             }
-            if account.await_links().await && tasks::panics(respond(&account, &taken.request)).await
-            {
+            if account.await_links().await && tasks::panics(work_on(&account, &taken)).await {
                 let (log, subject) = (&account.ctx.hub.log, &taken.request.subject);
                 let subject = String::from_utf8_lossy(subject);
                 log.error(format_args!("A JetStream request to {subject} panicked"));
@@ -165,6 +167,14 @@ fn start_worker(account: &Arc<JsAccount>, lane: Lane) {
             finished = Some(taken.topic);
         }
     });
+}
+
+/// Answers a worker's request, and those that can share its syncs.
+async fn work_on(account: &Arc<JsAccount>, taken: &Taken) {
+    match &creations::following(account, taken)[..] {
+        [] => respond(account, &taken.request).await,
+        following => creations::respond(account, &taken.request, following),
+    }
 }
 
 /// Answers a request and publishes the audit advisory.
@@ -228,15 +238,8 @@ fn dispatch(call: &mut Call<'_>, route: &Route, lane: Lane) -> Outcome {
         Mode::Single if route.needs_cluster => return errors::CLUSTER_REQUIRED.into(),
         Mode::Single => Role::Leader,
     };
-    let checks_level = matches!(call.role, Role::Leader | Role::MetaLeader);
-    if checks_level && !metadata::is_level_enough(&call.request.headers) {
-        return errors::REQUIRED_API_LEVEL.into();
-    }
-    if matches!(call.mode, Mode::Single)
-        && lane == Lane::Change
-        && call.account.ctx.is_disk_stalled()
-    {
-        return errors::INSUFFICIENT_RESOURCES.into();
+    if let Err(error) = admit(call, lane) {
+        return error.into();
     }
     let offline = [errors::STREAM_OFFLINE, errors::CONSUMER_OFFLINE];
     match (call.role, (route.handler)(call)) {
@@ -249,6 +252,19 @@ fn dispatch(call: &mut Call<'_>, route: &Route, lane: Lane) -> Outcome {
         (Role::MetaLeader, Err(error)) if offline.contains(&error) => Outcome::Late(error),
         (Role::MetaLeader, Err(error)) if may_find_peers_soon(call, &error) => Outcome::Again,
         (_, answer) => Outcome::Answer(answer),
+    }
+}
+
+/// The checks that come before every handler.
+fn admit(call: &Call<'_>, lane: Lane) -> Result<(), ApiError> {
+    let checks_level = matches!(call.role, Role::Leader | Role::MetaLeader);
+    if checks_level && !metadata::is_level_enough(&call.request.headers) {
+        return Err(errors::REQUIRED_API_LEVEL);
+    }
+    let writes = matches!(call.mode, Mode::Single) && lane == Lane::Change;
+    match writes && call.account.ctx.is_disk_stalled() {
+        true => Err(errors::INSUFFICIENT_RESOURCES),
+        false => Ok(()),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The subjects of the API, each with its handler and the server of a cluster that runs it.
 
 use super::{
-    Call, MSG_GET, account, consumers, leaders, linearizable, lists, messages, peers, restore,
-    snapshot, streams,
+    CREATE, Call, MSG_GET, account, consumers, leaders, linearizable, lists, messages, peers,
+    restore, snapshot, streams,
 };
 use crate::jetstream::common::lines::Topic;
 use crate::jetstream::common::response::{Answer, RESET};
@@ -58,7 +58,7 @@ const fn clustered(
 /// All requests that are queued.
 const ROUTES: &[Route] = &[
     route(b"INFO", "account_info", account::info, Meta),
-    route(b"STREAM.CREATE.*", "stream_create", streams::create, Meta),
+    route(b"STREAM.CREATE.*", CREATE, streams::create, Meta),
     route(b"STREAM.UPDATE.*", "stream_update", streams::update, Meta),
     route(b"STREAM.NAMES", "stream_names", lists::stream_names, Meta),
     route(b"STREAM.LIST", "stream_list", lists::stream_list, Meta),
@@ -127,6 +127,6 @@ pub fn topic(subject: &[u8]) -> Topic {
         Some((_, stream)) => stream,
         None => pattern,
     };
-    let kinds = ["stream_create", "stream_update", "stream_restore", "stream_delete"];
+    let kinds = [CREATE, "stream_update", "stream_restore", "stream_delete"];
     Topic { line: line.into(), reshapes: route.is_some_and(|route| kinds.contains(&route.kind)) }
 }

@@ -5,12 +5,13 @@ use super::cluster::streams::{
 };
 use super::{Call, Mode};
 use crate::base::json;
-use crate::jetstream::assets::open;
+use crate::jetstream::assets::{creation, open};
 use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::stream_config::{self, Setting};
+use crate::jetstream::stream::Stream;
 use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
 use serde::Deserialize;
@@ -31,18 +32,24 @@ fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
     Ok((config, flags.pedantic))
 }
 
+/// Like [`config`], for a new stream.
+pub(super) fn new_config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
+    let (config, pedantic) = config(call)?;
+    if config.name == call.name(2) { Ok((config, pedantic)) } else { Err(errors::STREAM_MISMATCH) }
+}
+
+/// A single server's answer to a creation. As upstream, it also says `did_create` if the stream existed.
+pub(super) fn created(stream: &Arc<Stream>) -> Vec<u8> {
+    stream.create_response(true)
+}
+
 /// `STREAM.CREATE.<stream>`.
 pub(super) fn create(call: &Call<'_>) -> Answer {
-    let (config, pedantic) = config(call)?;
-    if config.name != call.name(2) {
-        return Err(errors::STREAM_MISMATCH);
-    }
+    let (config, pedantic) = new_config(call)?;
     if let Mode::Clustered(cluster) = &call.mode {
         return propose_create(cluster, call, &config, pedantic);
     }
-    let stream = open::create_stream(call.account, config, pedantic)?;
-    // As upstream, a single server also says so of a stream that exists.
-    Ok(stream.create_response(true))
+    Ok(created(&creation::create_stream(call.account, config, pedantic)?))
 }
 
 /// `STREAM.UPDATE.<stream>`.

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `accounts.rs` | the accounts that have JetStream |
 //! | `open.rs` | creating streams, and opening those on disk |
+//! | `creation.rs` | new streams of a single server, which share their syncs |
 //! | `upload.rs`, `restore.rs` | receiving an archive; making a stream of it |
 //! | `reconcile.rs` | bringing streams and consumers in line with the table |
 //! | `identity.rs` | what tells their folders from those of a successor |
@@ -17,6 +18,7 @@
 //! | `usage.rs` | account usage on other servers |
 
 pub mod accounts;
+pub mod creation;
 mod failures;
 mod identity;
 mod legacy;

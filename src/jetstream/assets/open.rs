@@ -3,17 +3,15 @@
 use crate::base::text::comma;
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::events::Action;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::offline::{self, Offline};
-use crate::jetstream::plan::stream_config::{self, Creation};
+use crate::jetstream::plan::stream_config;
 use crate::jetstream::stream::configure::{is_leftover, remove_folder};
 use crate::jetstream::stream::{JsAccount, Store, Stream};
-use crate::model::{
-    ConsumerConfig, FileConsumerInfo, FileStreamInfo, StorageType, StreamConfig, Time,
-};
+use crate::model::{ConsumerConfig, FileConsumerInfo, FileStreamInfo, StreamConfig, Time};
 use crate::store::file::{files, layout};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -69,32 +67,6 @@ fn recover_stream(js: &Arc<JsAccount>, dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates a stream, or returns the existing one if its configuration is identical. Blocks.
-///
-/// # Errors
-/// If the configuration is invalid, or a different stream has that name.
-pub fn create_stream(
-    js: &Arc<JsAccount>,
-    config: StreamConfig,
-    pedantic: bool,
-) -> Result<Arc<Stream>, ApiError> {
-    let name = config.name.clone();
-    match js.check(pedantic, |setting| stream_config::check_create(config, setting))? {
-        Creation::Same => js.stream(&name),
-        Creation::New(config) => {
-            js.check_beside_restores(&config)?;
-            if config.storage == StorageType::File && has_damaged_config(js, &name) {
-                clear_damaged_config(js, &name);
-            }
-            let stream = create(js, *config, Time::from_unix_ns(js.ctx.now_ns()))?;
-            js.insert(&stream);
-            stream.start_consumers();
-            js.publish_stream_advisory(&stream.name, Action::Create);
-            Ok(stream)
-        }
-    }
-}
-
 /// Deletes a single server's stream, also one that a damaged configuration has kept closed. Blocks.
 ///
 /// # Errors
@@ -107,7 +79,7 @@ pub fn delete_stream(js: &JsAccount, name: &str) -> Result<(), ApiError> {
 }
 
 /// Whether a folder that no stream uses has a configuration that does not match its checksum. Blocks.
-fn has_damaged_config(js: &JsAccount, name: &str) -> bool {
+pub(super) fn has_damaged_config(js: &JsAccount, name: &str) -> bool {
     let (fs, dir) = (js.ctx.hub.env.fs(), js.dir().join(name));
     // A client's name may be a path, or differ from a folder's in a case that the disk ignores.
     let is_named = |found: &PathBuf| found.file_name() == Some(name.as_ref());
@@ -128,11 +100,7 @@ pub(super) fn create(
     config: StreamConfig,
     created: Time,
 ) -> Result<Arc<Stream>, ApiError> {
-    let failed = |e| {
-        let (log, account_name, name) = (&account.ctx.hub.log, &account.account.name, &config.name);
-        log.warn(format_args!("Stream create failed for '{account_name} > {name}': {e}"));
-        errors::stream_create("error creating store for stream")
-    };
+    let failed = |e| creation_failed(account, &config.name, &e);
     if let Some(store) = Store::adopt(account, &config, created).map_err(failed)? {
         let stream = Stream::start(account, config, created, store);
         stream.recover_consumers();
@@ -140,6 +108,13 @@ pub(super) fn create(
     }
     let store = Store::create(account, &config, created).map_err(failed)?;
     Ok(Stream::start(account, config, created, store))
+}
+
+/// Logs why a stream's store cannot be created, and returns the client's error.
+pub(super) fn creation_failed(js: &JsAccount, name: &str, cause: &dyn Display) -> ApiError {
+    let (log, account) = (&js.ctx.hub.log, &js.account.name);
+    log.warn(format_args!("Stream create failed for '{account} > {name}': {cause}"));
+    errors::stream_create("error creating store for stream")
 }
 
 /// Renames a stream's configuration if it does not match its checksum. Returns whether the folder has

@@ -4,7 +4,8 @@
 //! the lines in turns, so a long request holds up only its own stream.
 //!
 //! Creating, changing and deleting a stream depend on the account's other streams, by their subjects
-//! and reservations. Those requests also keep their order across all lines.
+//! and reservations. Those requests also keep their order across all lines. A worker may take
+//! several of them at once.
 
 use crate::base::limits::API_WORKERS_MAX;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,6 +31,8 @@ pub struct Lines<T> {
     reshaping: VecDeque<Arc<[u8]>>,
     /// An item that reshapes is being worked on.
     is_reshaping: bool,
+    /// The lines whose items have joined that one.
+    joined: Vec<Arc<[u8]>>,
     waiting: usize,
     workers: usize,
     /// The workers that have an item.
@@ -46,8 +49,17 @@ struct Line<T> {
 
 impl<T> Default for Lines<T> {
     fn default() -> Self {
-        let (lines, ready, reshaping) = Default::default();
-        Self { lines, ready, reshaping, is_reshaping: false, waiting: 0, workers: 0, busy: 0 }
+        let (lines, ready, reshaping, joined) = Default::default();
+        Self {
+            lines,
+            ready,
+            reshaping,
+            is_reshaping: false,
+            joined,
+            waiting: 0,
+            workers: 0,
+            busy: 0,
+        }
     }
 }
 
@@ -101,6 +113,18 @@ impl<T> Lines<T> {
         Some((Topic { line, reshapes }, item))
     }
 
+    /// For the worker that reshapes: the next item that does, if it is `wanted` and waits for nothing
+    /// else. It is finished with the worker's own.
+    pub fn join(&mut self, wanted: impl FnOnce(&T) -> bool) -> Option<T> {
+        debug_assert!(self.is_reshaping);
+        let line = self.lines.get_mut(self.reshaping.front()?).filter(|line| !line.is_active)?;
+        let (_, item) = line.items.pop_front_if(|(reshapes, item)| *reshapes && wanted(item))?;
+        line.is_active = true;
+        self.waiting -= 1;
+        self.joined.extend(self.reshaping.pop_front());
+        Some(item)
+    }
+
     /// Takes out all items that wait.
     pub fn clear(&mut self) -> Vec<T> {
         let items = self.lines.values_mut().flat_map(|line| std::mem::take(&mut line.items));
@@ -116,14 +140,22 @@ impl<T> Lines<T> {
     fn finish(&mut self, topic: Topic) {
         self.busy -= 1;
         self.is_reshaping &= !topic.reshapes;
-        match self.lines.get_mut(&topic.line) {
+        self.release(topic.line);
+        if topic.reshapes {
+            std::mem::take(&mut self.joined).into_iter().for_each(|line| self.release(line));
+            if let Some(next) = self.reshaping.front() {
+                self.activate(next.clone());
+            }
+        }
+    }
+
+    /// Lets a line go on after its first item.
+    fn release(&mut self, name: Arc<[u8]>) {
+        match self.lines.get_mut(&name) {
             Some(line) if !line.items.is_empty() => line.is_active = false,
-            _ => _ = self.lines.remove(&topic.line),
+            _ => _ = self.lines.remove(&name),
         }
-        self.activate(topic.line);
-        if let Some(next) = self.reshaping.front().filter(|_| topic.reshapes) {
-            self.activate(next.clone());
-        }
+        self.activate(name);
     }
 
     /// Makes a line ready, if its first item waits for nothing else.
@@ -150,6 +182,7 @@ mod tests {
         lines: Lines<u64>,
         workers: Vec<Option<(Topic, u64)>>,
         open: Vec<(Topic, u64)>,
+        joined: Vec<u64>,
     }
 
     impl World {
@@ -171,8 +204,21 @@ mod tests {
         fn work(&mut self, at: usize) {
             let finished = self.workers.swap_remove(at);
             self.open.retain(|open| Some(open) != finished.as_ref());
+            if finished.as_ref().is_some_and(|(topic, _)| topic.reshapes) {
+                let joined = std::mem::take(&mut self.joined);
+                self.open.retain(|(_, item)| !joined.contains(item));
+            }
             if let Some(next) = self.lines.next(finished.map(|(topic, _)| topic)) {
                 assert!(self.free().contains(&next.1), "{next:?} overtakes: {:?}", self.open);
+                while next.0.reshapes
+                    && let Some(item) = self.lines.join(|item| item % 4 > 0)
+                {
+                    self.joined.push(item);
+                    let mut reshaping = self.open.iter().filter(|(topic, _)| topic.reshapes);
+                    let due = reshaping.nth(self.joined.len()).unwrap();
+                    let first = self.open.iter().find(|(topic, _)| topic.line == due.0.line);
+                    assert_eq!((item, Some(due)), (due.1, first));
+                }
                 self.workers.push(Some(next));
                 self.add_worker();
             }
@@ -204,7 +250,7 @@ mod tests {
                 assert!(
                     (API_WORKERS_MAX.min(world.free().len())..=API_WORKERS_MAX).contains(&workers)
                 );
-                let busy = world.workers.iter().flatten().count();
+                let busy = world.workers.iter().flatten().count() + world.joined.len();
                 assert_eq!(world.lines.waiting() + busy, world.open.len(), "seed {seed}");
             }
             while !world.workers.is_empty() {

@@ -261,6 +261,14 @@ impl Queue {
         Some(Taken { request, topic, needs_worker: waiting.requests.add_worker() })
     }
 
+    /// See [`Lines::join`].
+    pub fn join(&self, wanted: impl FnOnce(&Request) -> bool) -> Option<Request> {
+        let mut waiting = self.change.lock();
+        let request = waiting.requests.join(wanted)?;
+        waiting.bytes -= request.len();
+        Some(request)
+    }
+
     /// Whether a new request would be the only one in its lane.
     pub fn is_idle(&self, lane: Lane) -> bool {
         self.lane(lane).lock().requests.is_idle()

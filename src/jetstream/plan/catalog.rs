@@ -23,6 +23,8 @@ pub struct Catalog {
     by_name: BTreeMap<Arc<str>, Arc<StreamConfig>>,
     by_stem: Index,
     by_origin: Index,
+    /// The streams that are being created. Checks count them, and lists leave them out.
+    pending: BTreeSet<Arc<str>>,
 }
 
 impl Catalog {
@@ -35,9 +37,22 @@ impl Catalog {
         self.by_name.insert(name, config);
     }
 
+    /// Adds a stream that is being created, until it is inserted or removed.
+    pub fn insert_pending(&mut self, config: Arc<StreamConfig>) {
+        let name = config.name.as_str().into();
+        self.insert(config);
+        self.pending.insert(name);
+    }
+
+    /// Whether the stream of that name is being created.
+    pub fn is_pending(&self, name: &str) -> bool {
+        self.pending.contains(name)
+    }
+
     /// Removes a stream, if it is there.
     pub fn remove(&mut self, name: &str) {
         let Some((name, config)) = self.by_name.remove_entry(name) else { return };
+        self.pending.remove(&name);
         for stem in stems(&config.subjects) {
             self.by_stem.remove(&(stem, name.clone()));
         }

@@ -12,9 +12,11 @@ use crate::jetstream::events::Action;
 use crate::jetstream::group::Node;
 use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::plan::offline::Offline;
+use crate::model::StreamConfig;
 use crate::store::file::layout;
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 /// JetStream of one account: its streams, and through `Deref` what they share.
@@ -30,6 +32,21 @@ pub struct JsAccount {
     pub(super) offline: Mutex<BTreeMap<String, (Offline, i64)>>,
     /// The configurations of both. It changes under the lock of `streams`.
     catalog: Mutex<Arc<Catalog>>,
+    /// Set before its streams are stopped.
+    is_stopped: AtomicBool,
+}
+
+/// Holds the subjects and the room of a stream that is being created, until it is dropped.
+pub(in crate::jetstream) struct Reserved<'a> {
+    account: &'a JsAccount,
+    config: Arc<StreamConfig>,
+}
+
+impl Drop for Reserved<'_> {
+    fn drop(&mut self) {
+        self.account.ctx.reservations.change(None, Some(&self.config));
+        self.account.update_catalog(&self.config.name);
+    }
 }
 
 impl Deref for JsAccount {
@@ -50,6 +67,7 @@ impl JsAccount {
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
             catalog: Mutex::new(Rank::Leaf, Arc::default()),
+            is_stopped: AtomicBool::new(false),
         })
     }
 
@@ -68,6 +86,7 @@ impl JsAccount {
 
     /// Unsubscribes and stops all streams, which persist their state. Blocks.
     pub(in crate::jetstream) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
         for sub in self.endpoint().take_subs(true) {
             self.account.sublist.remove(&sub);
             sub.close();
@@ -78,6 +97,14 @@ impl JsAccount {
         for_each_in_parallel(&self.ctx.hub.env, &streams, |stream| stream.stop());
         let offline: Vec<_> = self.offline.lock().keys().cloned().collect();
         offline.iter().for_each(|name| _ = self.end_offline(name));
+    }
+
+    /// Fails once the account stops. It then no longer stops the streams that are added.
+    pub(in crate::jetstream) fn check_running(&self) -> Result<(), ApiError> {
+        match self.is_stopped.load(Ordering::SeqCst) {
+            true => Err(errors::NOT_ENABLED_FOR_ACCOUNT),
+            false => Ok(()),
+        }
     }
 
     /// Lists a stream as offline. The files of its messages count as used storage. Blocks.
@@ -101,6 +128,15 @@ impl JsAccount {
         self.update_catalog(name);
         self.change_usage(&offline.config, -bytes);
         true
+    }
+
+    /// Has the checks of other streams count a new one whose files are not durable yet.
+    pub(in crate::jetstream) fn reserve(&self, config: StreamConfig) -> Reserved<'_> {
+        let config = Arc::new(config);
+        self.ctx.reservations.change(Some(&config), None);
+        let _streams = self.streams.lock();
+        Arc::make_mut(&mut self.catalog.lock()).insert_pending(config.clone());
+        Reserved { account: self, config }
     }
 
     /// Lists a running stream, in the place of any other of its name.

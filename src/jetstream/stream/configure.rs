@@ -67,8 +67,7 @@ impl JsAccount {
         if restoring.is_empty() {
             return Ok(());
         }
-        let running = self.streams().into_iter().map(|stream| stream.config());
-        let streams = running.chain(restoring).collect();
+        let streams = self.catalog().iter().cloned().chain(restoring).collect();
         self.check_among(&streams, false, |setting| {
             stream_config::check_streams(new, setting)?;
             stream_config::check_capacity(new, None, setting)

@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::Rng;
 use crate::base::fs::CrashFs;
-use crate::jetstream::assets::open;
+use crate::jetstream::assets::creation::create_stream;
 use crate::jetstream::errors::ApiError;
 use crate::jetstream::stream::ingest::tests::Bench;
 use crate::model::{ConsumerState, StorageType, StreamConfig};
@@ -65,7 +65,7 @@ fn interest_stream() -> (Bench, Arc<Stream>) {
         storage: StorageType::Memory,
         ..StreamConfig::default()
     };
-    let stream = open::create_stream(&bench.account, config, false).unwrap();
+    let stream = create_stream(&bench.account, config, false).unwrap();
     (bench, stream)
 }
 

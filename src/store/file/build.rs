@@ -17,6 +17,7 @@ use super::hash::{HASH_LEN, KeyedHash};
 use super::index::Index;
 use super::layout;
 use super::record::{EMPTY_LEN, SEQ_MAX, TooLarge, append_message, append_skipped, message_len};
+use super::staged::{self, Staged};
 use super::state::BlockState;
 use crate::base::fs::{self, File, Fs, OpenMode};
 use crate::ds::expiries::Expiries;
@@ -140,7 +141,7 @@ impl<'a> Builder<'a> {
         Self::staged_as(place, info, &format!("{what}-{:x}", u64::from_le_bytes(id)))
     }
 
-    fn staged_as(
+    pub(super) fn staged_as(
         place: Place<'a>,
         info: &'a FileStreamInfo,
         what: &str,
@@ -266,7 +267,14 @@ impl<'a> Builder<'a> {
     ///
     /// The underlying I/O error. The directory is removed then, unless only the last step failed,
     /// which makes the name durable.
-    pub fn finish(mut self) -> Result<(), BuildError> {
+    pub fn finish(self) -> Result<(), BuildError> {
+        let (fs, dir) = (self.place.fs, self.place.dir);
+        let installed = staged::install(fs, vec![self.stage()?]);
+        installed.into_iter().collect::<io::Result<()>>().map_err(io_error(dir))
+    }
+
+    /// Writes the last files, and leaves the syncs and the rename to [`staged::install`].
+    pub(super) fn stage(mut self) -> Result<Staged, BuildError> {
         if !self.records.is_empty() {
             let last_hash: [u8; HASH_LEN] = self.records.last_chunk().copied().unwrap_or_default();
             (self.index.last_block, self.index.last_hash) = (self.block.index, last_hash);
@@ -275,7 +283,17 @@ impl<'a> Builder<'a> {
             self.write_index()?;
         }
         self.write_meta()?;
-        self.take_place()
+        let consumers = self.aside.join(layout::CONSUMERS);
+        if self.place.fs.metadata(&consumers).is_ok() {
+            self.unsynced_dirs.push(consumers);
+        }
+        self.unsynced_dirs.extend([self.aside.join(layout::MESSAGES), self.aside.clone()]);
+        Ok(Staged {
+            aside: std::mem::take(&mut self.aside),
+            dir: self.place.dir.to_owned(),
+            files: std::mem::take(&mut self.unsynced),
+            dirs: std::mem::take(&mut self.unsynced_dirs),
+        })
     }
 
     /// Adds a consumer. `state` is the unencrypted content of its `o.dat`, if it has one.
@@ -336,20 +354,6 @@ impl<'a> Builder<'a> {
     /// The staging directory.
     pub(super) fn aside(&self) -> &Path {
         &self.aside
-    }
-
-    /// The last step of [`Builder::finish`]: syncs the staging directory and renames it.
-    fn take_place(mut self) -> Result<(), BuildError> {
-        let (fs, dir) = (self.place.fs, self.place.dir);
-        let consumers = self.aside.join(layout::CONSUMERS);
-        if fs.metadata(&consumers).is_ok() {
-            self.unsynced_dirs.push(consumers);
-        }
-        self.unsynced_dirs.extend([self.aside.join(layout::MESSAGES), self.aside.clone()]);
-        self.sync()?;
-        fs.rename(&self.aside, dir).map_err(io_error(dir))?;
-        let parent = dir.parent().unwrap_or(dir);
-        fs.sync_dir(parent).map_err(io_error(parent))
     }
 
     fn check_seq(&self, seq: u64) -> Result<(), BuildError> {
@@ -470,8 +474,10 @@ impl<'a> Builder<'a> {
 
 impl Drop for Builder<'_> {
     fn drop(&mut self) {
-        // After the rename there is nothing to remove. Otherwise, cleanup is best effort.
-        let _ = self.place.fs.remove_dir_all(&self.aside);
+        // `stage` has taken the path of a finished directory. Cleanup is best effort.
+        if !self.aside.as_os_str().is_empty() {
+            let _ = self.place.fs.remove_dir_all(&self.aside);
+        }
     }
 }
 

@@ -16,6 +16,7 @@
 //! | [`repair`] | repairs the damage that recovery found |
 //! | [`consumers`] | reads the consumers of a stream from its directory |
 //! | [`build`] | builds a directory from messages |
+//! | `staged` | gives built directories their names, with shared syncs |
 //! | [`adopt`] | adopts a directory that has lost its configuration |
 //! | [`snapshot`] | creates an archive of a stream and its consumers |
 //! | [`restore`] | builds a directory from an archive |
@@ -44,6 +45,7 @@ pub mod replace;
 pub mod restore;
 mod scan;
 pub mod snapshot;
+pub(crate) mod staged;
 pub mod state;
 pub mod store;
 pub mod subjects;

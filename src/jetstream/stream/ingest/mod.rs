@@ -735,4 +735,4 @@ impl Turn<'_> {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(in crate::jetstream) mod tests;

@@ -10,7 +10,7 @@ use crate::broker::hash::Seed;
 use crate::broker::{Endpoint, Hub, Subscription, service};
 use crate::config::accounts::AccountJetStream;
 use crate::config::jetstream::JetStreamOptions;
-use crate::jetstream::assets::open;
+use crate::jetstream::assets::creation::create_stream;
 use crate::jetstream::context::Context;
 use crate::jetstream::{Identity, JetStream};
 use crate::logging::Logger;
@@ -91,7 +91,7 @@ fn config() -> StreamConfig {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_acknowledged_before_it_is_durable() {
     let bench = Bench::new(CrashFs::default(), true);
-    open::create_stream(&bench.account, config(), false).unwrap();
+    create_stream(&bench.account, config(), false).unwrap();
     let mut checked = 0;
     for n in 0..400u64 {
         bench.publish("foo", &format!("_R.{n}"), &n.to_be_bytes());
@@ -125,7 +125,7 @@ async fn nothing_is_acknowledged_before_it_is_durable() {
 async fn a_batch_that_was_cut_short_is_removed() {
     let bench = Bench::new(CrashFs::default(), false);
     let stream =
-        open::create_stream(&bench.account, StreamConfig { allow_atomic: true, ..config() }, false)
+        create_stream(&bench.account, StreamConfig { allow_atomic: true, ..config() }, false)
             .unwrap();
     let of = |seq: u64, commit: &str| {
         format!("NATS/1.0\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {seq}\r\n{commit}\r\n")
@@ -165,7 +165,7 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
     ] {
         for operation in 1.. {
             let bench = Bench::new(CrashFs::default(), false);
-            open::create_stream(&bench.account, config.clone(), false).unwrap();
+            create_stream(&bench.account, config.clone(), false).unwrap();
             (1..=4).for_each(|key| bench.publish(&format!("k.{key}"), "", b"old"));
             bench.fs.fail_at(operation, Fault::Freeze);
             for key in 1..=4 {
@@ -190,7 +190,7 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
 #[tokio::test]
 async fn a_disk_that_fails_ends_it() {
     let bench = Bench::new(CrashFs::default(), false);
-    open::create_stream(&bench.account, config(), false).unwrap();
+    create_stream(&bench.account, config(), false).unwrap();
     bench.publish("foo", "_R.1", b"");
     bench.fs.fail_at(1, Fault::NoSpace);
     bench.publish("foo", "_R.2", b"");
@@ -209,7 +209,7 @@ async fn a_disk_that_fails_ends_it() {
 async fn what_was_deleted_stays_so() {
     for always in [false, true] {
         let bench = Bench::new(CrashFs::default(), always);
-        let stream = open::create_stream(&bench.account, config(), false).unwrap();
+        let stream = create_stream(&bench.account, config(), false).unwrap();
         (1..=3).for_each(|n| bench.publish("foo", &format!("_R.{n}"), b""));
         while bench.answered().len() < 3 {
             tokio::task::yield_now().await;
@@ -227,7 +227,7 @@ async fn what_was_deleted_stays_so() {
 async fn a_stream_refuses_messages_while_too_much_waits_for_a_sync() {
     use crate::store::commit::Syncable;
     let bench = Bench::new(CrashFs::default(), true);
-    open::create_stream(&bench.account, config(), false).unwrap();
+    create_stream(&bench.account, config(), false).unwrap();
     let stream = bench.account.stream("S").unwrap();
     let account = &bench.account.account;
     let (to, payload) = (b"unheard".as_slice(), vec![0_u8; 1 << 20]);

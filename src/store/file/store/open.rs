@@ -10,6 +10,7 @@ use super::super::layout;
 use super::super::record::{Kind, Record};
 use super::super::recover::{self, IndexUse, RecoverError, Recovered};
 use super::super::repair::{self, Fix, Purge};
+use super::super::staged::Staged;
 use super::super::state::{BlockState, Gaps};
 use super::FileStore;
 use super::disk::Disk;
@@ -117,6 +118,13 @@ fn check_config(
     Ok(())
 }
 
+fn begin_at(mut builder: Builder<'_>, first_seq: u64) -> Result<Builder<'_>, BuildError> {
+    if first_seq > 1 {
+        builder.skip_to(first_seq - 1)?;
+    }
+    Ok(builder)
+}
+
 impl FileStore {
     /// Creates a stream's directory, whose name must be the stream's, and opens it. The directory
     /// is durable then.
@@ -136,12 +144,22 @@ impl FileStore {
             keys: options.keys.as_deref(),
             entropy: &mut |buf| env.entropy(buf),
         };
-        let mut builder = Builder::new(place, info)?;
-        if info.config.first_seq > 1 {
-            builder.skip_to(info.config.first_seq - 1)?;
-        }
-        builder.finish()?;
+        begin_at(Builder::new(place, info)?, info.config.first_seq)?.finish()?;
         Ok(Self::open(env, dir, options, now_ns)?.store)
+    }
+
+    /// The first step of [`FileStore::create`], for several streams at once. Each needs another
+    /// `number`, since a disk may ignore the case in which two names differ.
+    pub(crate) fn stage(
+        env: &Env,
+        dir: &Path,
+        info: &FileStreamInfo,
+        keys: Option<&KeyRing>,
+        number: usize,
+    ) -> Result<Staged, BuildError> {
+        let place = Place { fs: env.fs(), dir, keys, entropy: &mut |buf| env.entropy(buf) };
+        let builder = Builder::staged_as(place, info, &format!("new-{number}"))?;
+        begin_at(builder, info.config.first_seq)?.stage()
     }
 
     /// Opens a stream's directory that has messages but has lost its configuration, and gives it
