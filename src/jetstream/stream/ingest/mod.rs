@@ -326,8 +326,13 @@ impl Stream {
     pub(super) fn begin(self: &Arc<Self>) {
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
         let next = {
-            let ingest = &mut self.lock().ingest;
+            let mut state = self.lock();
+            let (has_spent, ingest) = (state.store.wants_maintenance(), &mut state.ingest);
             ingest.rules(self);
+            // A lowered limit empties all its blocks at once, so waiting would gather no more.
+            if has_spent && !ingest.has_maintenance {
+                ingest.task_deadlines.plan(Task::Reclaim, now_ns);
+            }
             ingest.task_deadlines.arm(now, now_ns)
         };
         next.into_iter().for_each(|at| self.arm(at));

@@ -276,6 +276,17 @@ fn purges_of_unsynced_blocks_keep_the_last_sequence() {
     }
 }
 
+#[test]
+fn purges_of_a_lone_block_bring_no_earlier_one_back() {
+    use Step::{Checkpoint, Purge, PurgeSubject, Store, Sync};
+    let first = [Store(0, 89), Store(2, 89), Store(0, 89), Store(1, 89), PurgeSubject(2), Sync];
+    let purges = [PurgeSubject(0), Purge, Store(1, 1), Checkpoint, Store(1, 1), Purge, Purge];
+    for seed in 0..8 {
+        let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
+        crash_everywhere(config, options(None), &[&first[..], &purges].concat(), seed << 32);
+    }
+}
+
 fn reopen(fs: &CrashFs) -> FileStore {
     let env = Env::simulated_on(2, Arc::new(fs.clone()));
     FileStore::open(&env, Path::new(DIR), options(None), NOW_NS).unwrap().store
@@ -291,8 +302,17 @@ fn with_a_message() -> (CrashFs, FileStore) {
 
 #[test]
 fn a_power_cut_after_a_killed_purge_keeps_later_messages() {
+    // With one block and with two.
+    [1, 350].into_iter().for_each(kill_purges);
+}
+
+fn kill_purges(payload_len: usize) {
     for at in 1.. {
         let (fs, mut store) = with_a_message();
+        let payload = &vec![0; payload_len];
+        store
+            .store(NewMessage { subject: b"a", payload, ..NewMessage::default() }, NOW_NS)
+            .unwrap();
         fs.fail_at(at, Fault::Freeze);
         if store.purge().is_ok() {
             break;

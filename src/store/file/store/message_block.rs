@@ -58,7 +58,23 @@ pub(super) struct MessageBlock {
 impl MessageBlock {
     /// Creates a new last block; `last` is the stream's last sequence so far.
     pub fn create(disk: &Disk, index: u32, last: Stamp) -> io::Result<Self> {
-        let file = disk.create_block(index)?;
+        let mut block = Self::empty(disk, index, last, 0);
+        block.body.file = Some(disk.create_block(index)?);
+        Ok(block)
+    }
+
+    /// Durably replaces an unencrypted block with one that has nothing but the last sequence.
+    pub fn emptied(&self, disk: &mut Disk, last: Stamp) -> Result<Self, StoreError> {
+        let mut record = Vec::new();
+        append_tombstone(&mut record, &self.hash, last.0, last.1)
+            .map_err(|_| StoreError::TooLarge)?;
+        let block = Self::empty(disk, self.index, last, record.len() as u64);
+        disk.replace_block(self.index, None, record)?;
+        Ok(block)
+    }
+
+    /// A last block without messages, whose file has `written` bytes of tombstones.
+    fn empty(disk: &Disk, index: u32, last: Stamp, written: u64) -> Self {
         let state = BlockState {
             index,
             first_seq: last.0.saturating_add(1),
@@ -66,12 +82,11 @@ impl MessageBlock {
             last_ns: last.1,
             ..BlockState::default()
         };
-        let mut block = Self::recovered(disk, &state, 0, false);
-        block.body.file = Some(file);
+        let mut block = Self::recovered(disk, &state, written, false);
         block.places = Places::empty();
         block.body.open = true;
-        (block.census, block.may_have_tombstones) = (Census::empty(), false);
-        Ok(block)
+        (block.census, block.may_have_tombstones) = (Census::empty(), written > 0);
+        block
     }
 
     /// An existing block, with a file of `written` bytes.

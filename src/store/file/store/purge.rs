@@ -8,6 +8,7 @@ use super::message_block::MessageBlock;
 use super::remove::Gone;
 use crate::base::fs::File;
 use crate::base::long_step;
+use crate::base::tasks::for_each_in_parallel;
 use crate::ds::expiries::Expiries;
 use crate::ds::seq_set::SeqSet;
 use crate::model::StoreCompression;
@@ -26,10 +27,6 @@ const COMPACT_LEN: u64 = 2 << 20;
 
 impl FileStore {
     /// Removes all messages, so that the next sequence is at least `next`. Returns their number.
-    ///
-    /// A new folder replaces the old one, with one block that has nothing but the last sequence. It is
-    /// built under the name that recovery removes, so the old blocks need no sync. Once it is called
-    /// [`layout::NEW_MESSAGES`], the purge counts as done.
     pub(super) fn clear(&mut self, next: u64) -> Result<u64, StoreError> {
         let purged = self.totals.messages;
         self.epoch += 1;
@@ -40,6 +37,43 @@ impl FileStore {
         self.flush_last()?;
         // The messages may be the only record of how far the sources were read.
         self.save_sources()?;
+        let emptied = self.empty_only_block(last_seq)?;
+        let has_trash = emptied.is_none();
+        let block = emptied.map_or_else(|| self.replace_folder(last_seq), Ok)?;
+        (self.indexed, self.dir_unsynced) = (false, false);
+        self.totals.last_seq = last_seq;
+        self.durable = Arc::new(AtomicU64::new(last_seq));
+        (self.totals.first_seq, self.totals.first_ns) = (last_seq + 1, 0);
+        long_step::run_if(self.blocks.len() > 1, || {
+            self.blocks = VecDeque::from([block]);
+            self.forget_all();
+            if has_trash { self.remove_trash() } else { Ok(()) }
+        })?;
+        Ok(purged)
+    }
+
+    /// Purges a folder that has only one block and its index, with fewer syncs than a new folder takes.
+    fn empty_only_block(&mut self, last_seq: u64) -> Result<Option<MessageBlock>, StoreError> {
+        let Disk { env, dir, keys, .. } = &self.disk;
+        // A sync in progress could reopen the block's path, and take the new file for its own.
+        let is_syncing = self.syncing.strong_count() > 0;
+        if is_syncing || last_seq == 0 || keys.is_some() || self.blocks.len() != 1 {
+            return Ok(None);
+        }
+        let own = [self.disk.block_path(self.blocks[0].index), dir.join(layout::INDEX)];
+        if !env.fs().read_dir(dir).is_ok_and(|files| files.iter().all(|file| own.contains(file))) {
+            return Ok(None);
+        }
+        self.drop_index()?;
+        // The block's tombstones may belong to earlier blocks, whose removal is not durable yet.
+        self.sync_dir()?;
+        self.blocks[0].emptied(&mut self.disk, (last_seq, self.totals.last_ns)).map(Some)
+    }
+
+    /// A new folder replaces the old one, with one block that has nothing but the last sequence. It is
+    /// built under the name that recovery removes, so the old blocks need no sync. Once it is called
+    /// [`layout::NEW_MESSAGES`], the purge counts as done.
+    fn replace_folder(&mut self, last_seq: u64) -> Result<MessageBlock, StoreError> {
         let fs = self.disk.env.fs();
         let new = self.dir.join(layout::NEW_MESSAGES);
         let trash = self.dir.join(layout::PURGED_MESSAGES);
@@ -55,17 +89,16 @@ impl FileStore {
         fs.rename(&self.disk.dir, &trash)?;
         fs.rename(&new, &self.disk.dir)?;
         fs.sync_dir(&self.dir)?;
-        long_step::run_if(self.blocks.len() > 1, || {
-            self.disk.remove_left(&trash)?;
-            self.blocks = VecDeque::from([block]);
-            self.forget_all();
-            io::Result::Ok(())
-        })?;
-        (self.indexed, self.dir_unsynced) = (false, false);
-        self.totals.last_seq = last_seq;
-        self.durable = Arc::new(AtomicU64::new(last_seq));
-        (self.totals.first_seq, self.totals.first_ns) = (last_seq + 1, 0);
-        Ok(purged)
+        Ok(block)
+    }
+
+    /// Removes the old folder. Freeing a file may wait for the disk, so several go at a time.
+    fn remove_trash(&self) -> io::Result<()> {
+        let (env, trash) = (&self.disk.env, self.dir.join(layout::PURGED_MESSAGES));
+        let files = env.fs().read_dir(&trash).unwrap_or_default();
+        // The last step reports what stays.
+        for_each_in_parallel(env, &files, |file| _ = env.fs().remove_file(file));
+        self.disk.remove_left(&trash)
     }
 
     /// Creates the folder `dir`, and in it the next block, durably and with nothing but `last_seq`.
