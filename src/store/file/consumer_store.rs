@@ -497,7 +497,7 @@ impl ConsumerStore for FileConsumerStore {
     }
 
     fn delete(&mut self) -> Result<(), StoreError> {
-        self.core = None;
+        (self.core, self.journal) = (None, None);
         delete_folder(&*self.fs, &self.dir, &self.name, self.durable)
     }
 }

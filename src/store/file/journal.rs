@@ -17,7 +17,7 @@ use super::files::{self, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
 use super::layout;
 use crate::base::codec::{Cursor, put_bytes};
-use crate::base::fs::{Fs, OpenMode};
+use crate::base::fs::{File, Fs, OpenMode};
 use crate::model::ConsumerState;
 use crate::store::consumer::changes::Changes;
 use std::io::{self, ErrorKind};
@@ -36,6 +36,8 @@ pub struct Journal {
     last: [u8; HASH_LEN],
     len: u64,
     len_max: u64,
+    /// Open from the first record on.
+    file: Option<Box<dyn File>>,
 }
 
 impl Journal {
@@ -43,7 +45,7 @@ impl Journal {
     pub fn after(state_file: &[u8]) -> Self {
         let hash = KeyedHash::named(layout::CONSUMER_JOURNAL);
         let len_max = LEN_MIN.max(state_file.len() as u64 * LEN_FACTOR);
-        Self { last: hash.sum(&[state_file]), hash, len: 0, len_max }
+        Self { last: hash.sum(&[state_file]), hash, len: 0, len_max, file: None }
     }
 
     /// Whether it is time to write the whole state instead.
@@ -67,9 +69,11 @@ impl Journal {
         let mut record = Vec::with_capacity(body.len() + 2 * HASH_LEN);
         put_bytes(&mut record, body);
         record.extend_from_slice(&sum);
-        let mode =
-            OpenMode { write: true, create: is_new, truncate: is_new, ..OpenMode::default() };
-        let file = fs.open(&dir.join(layout::CONSUMER_JOURNAL), mode)?;
+        let mode = OpenMode { write: true, create: true, truncate: true, ..OpenMode::default() };
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(fs.open(&dir.join(layout::CONSUMER_JOURNAL), mode)?),
+        };
         file.write_at(&record, self.len)?;
         if durable {
             file.sync_data()?;
