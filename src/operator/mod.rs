@@ -396,7 +396,15 @@ impl Operator {
 
     /// Decodes the JWT of an account and checks whether it can be trusted now.
     fn verify(&self, name: &str, jwt: &str) -> Result<Claims<Account>, AccountError> {
-        let claims = read(jwt, || claims::decode::<Account>(jwt))?;
+        self.verify_decoded(name, jwt, read(jwt, || claims::decode::<Account>(jwt))?)
+    }
+
+    fn verify_decoded(
+        &self,
+        name: &str,
+        jwt: &str,
+        claims: Claims<Account>,
+    ) -> Result<Claims<Account>, AccountError> {
         if !self.trust.keys.contains(&claims.issuer) || claims.subject != name {
             return Err(AccountError::Validation);
         }

@@ -301,7 +301,7 @@ impl Operator {
             Ok(claims) => claims,
             Err(e) => return failed(named.filter(|_| !is_full).unwrap_or("n/a"), e.to_string()),
         };
-        let account = named.unwrap_or(&claims.subject);
+        let account = &*named.unwrap_or(&claims.subject).to_owned();
         if account != claims.subject {
             return failed(account, "subject does not match jwt content".to_owned());
         }
@@ -337,7 +337,7 @@ impl Operator {
         }
         // A login may have loaded the account while the file was written.
         if self.known(account).is_some()
-            && let Err(e) = self.take_over(account, jwt).await
+            && let Err(e) = self.take_over_decoded(account, jwt, Some(claims.into())).await
         {
             match dir {
                 Some(_) => self.log().error(format_args!(

@@ -18,13 +18,23 @@ impl Operator {
     /// # Errors
     /// If the JWT cannot be trusted or was deleted; the account then stays as it was.
     pub async fn take_over(&self, name: &str, jwt: &str) -> Result<Arc<Known>, AccountError> {
+        self.take_over_decoded(name, jwt, None).await
+    }
+
+    /// The same, for a caller that may have decoded `jwt`, and so checked its signature.
+    pub(super) async fn take_over_decoded(
+        &self,
+        name: &str,
+        jwt: &str,
+        decoded: Option<Box<Claims<Account>>>,
+    ) -> Result<Arc<Known>, AccountError> {
         let one_at_a_time = self.changing.clone().lock_owned().await;
         let operator = self.this.upgrade().ok_or(FetchError::Busy)?;
         let (name, jwt, (done, outcome)) = (name.to_owned(), jwt.to_owned(), oneshot::channel());
         // The caller's connection may close at any time. A task of its own finishes the change, which
         // also concerns other accounts.
         self.hub.tasks.spawn_abortable(async move {
-            let loaded = operator.load(&name, &jwt).await;
+            let loaded = operator.load(&name, &jwt, decoded).await;
             drop(one_at_a_time);
             let _ = done.send(loaded);
         });
@@ -32,7 +42,12 @@ impl Operator {
     }
 
     /// The work of [`Operator::take_over`], which must not be cancelled.
-    async fn load(&self, name: &str, jwt: &str) -> Result<Arc<Known>, AccountError> {
+    async fn load(
+        &self,
+        name: &str,
+        jwt: &str,
+        decoded: Option<Box<Claims<Account>>>,
+    ) -> Result<Arc<Known>, AccountError> {
         if let Some(known) = self.known(name).filter(|known| known.jwt == jwt && !known.removed) {
             self.log()
                 .debug(format_args!("Requested account update for [{name}], same claims detected"));
@@ -46,7 +61,10 @@ impl Operator {
         if self.directory().is_some_and(|directory| directory.is_deleted(self.env(), name)) {
             return Err(FetchError::Missing.into());
         }
-        let claims = self.verify(name, jwt)?;
+        let claims = match decoded {
+            Some(claims) => self.verify_decoded(name, jwt, *claims)?,
+            None => self.verify(name, jwt)?,
+        };
         let known = self.remember_latest(claims, jwt);
         let mut changed = BTreeSet::from([name.to_owned()]);
         self.fetch_exporters(&known, &mut changed).await;
