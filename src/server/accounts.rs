@@ -179,9 +179,10 @@ fn api_for<'a>(api: Option<&'a (Vec<Import>, Arc<Account>)>, account: &str) -> V
 fn compile_mappings(options: &Options) -> Result<Vec<(String, Mappings)>, TransformError> {
     let global = std::iter::once((GLOBAL_ACCOUNT, &options.mappings));
     let others = options.accounts.iter().map(|a| (&a.name[..], &a.mappings));
+    let enabled = options.accounts.iter().filter(|account| account.jetstream.is_some());
+    let enabled: BTreeSet<_> = enabled.map(|account| &account.name[..]).collect();
     let compile = |(name, configured): (&str, &Vec<_>)| {
-        let has_jetstream =
-            options.accounts.iter().any(|other| other.name == name && other.jetstream.is_some());
+        let has_jetstream = enabled.contains(name);
         Ok((name.to_owned(), account_mappings(name, configured, has_jetstream, options)?))
     };
     global.chain(others).map(compile).collect()

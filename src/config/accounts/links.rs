@@ -6,12 +6,13 @@ use crate::config::go::quote;
 use crate::config::options::Options;
 use crate::config::read::{Cx, Item};
 use crate::wire::subject;
+use std::collections::BTreeSet;
 
 /// Checks the links of all accounts. Like upstream, reports errors at the position of the block.
 pub(super) fn check(item: Item<'_>, options: &Options, cx: &mut Cx<'_>) {
     let global = !options.mappings.is_empty();
-    let known =
-        |name: &str| global && name == "$G" || options.accounts.iter().any(|a| a.name == name);
+    let names: BTreeSet<_> = options.accounts.iter().map(|account| &account.name[..]).collect();
+    let known = |name: &str| global && name == "$G" || names.contains(name);
     let accounts = || options.accounts.iter();
     let mut report = |message: Option<String>| {
         if let Some(message) = message {
