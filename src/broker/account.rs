@@ -234,6 +234,12 @@ impl Account {
         }
     }
 
+    /// Adds the subscriptions of this new account to the total that `other` counts in.
+    fn counted_with(mut self, other: &Self) -> Arc<Self> {
+        self.sublist.total = other.sublist.total.clone();
+        Arc::new(self)
+    }
+
     /// Whether a line that one of its clients has caused may be logged now. The budget is the
     /// account's, so that a new connection does not renew it.
     pub(crate) fn may_log(&self, hub: &Hub) -> bool {
@@ -330,7 +336,7 @@ impl Accounts {
     /// Creates the global account and, unless `system` is `None`, the system account of that name.
     pub fn new(seed: Seed, system: Option<&str>, announcers: Announcers) -> Self {
         let global = Arc::new(Account::new(0, GLOBAL_ACCOUNT, seed, false));
-        let system = system.map(|name| Arc::new(Account::new(1, name, seed, true)));
+        let system = system.map(|name| Account::new(1, name, seed, true).counted_with(&global));
         let by_name = std::iter::once(&global)
             .chain(&system)
             .map(|account| (account.name.clone(), account.clone()))
@@ -382,10 +388,20 @@ impl Accounts {
             return account.clone();
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed) as u32;
-        let account = Arc::new(Account::new(id, name, self.seed, false));
+        let account = Account::new(id, name, self.seed, false).counted_with(&self.global);
         self.tell(&account);
         accounts.insert(name.to_owned(), account.clone());
         account
+    }
+
+    /// The number of subscriptions in all accounts.
+    pub fn subscriptions(&self) -> usize {
+        self.global.sublist.total.load(Ordering::Relaxed)
+    }
+
+    /// The number of accounts with connections. The server itself is active in the system account.
+    pub fn active(&self) -> usize {
+        self.by_name.lock().values().filter(|it| it.is_connected() || it.is_system).count()
     }
 
     /// All accounts by name.

@@ -8,11 +8,9 @@ use super::varz::ByPeer;
 use crate::base::container::go_memory_limit;
 use crate::base::host::Resources;
 use crate::base::json::is_zero;
-use crate::broker::Account;
 use crate::conn::Context;
 use crate::conn::peer::Link;
 use serde::Serialize;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Serialize)]
@@ -124,7 +122,7 @@ impl Statsz {
     /// Snapshots the server's statistics.
     pub fn of(monitor: &Monitor, other_servers: usize) -> Self {
         let ctx = &monitor.ctx;
-        let (stats, accounts) = (&ctx.hub.stats, ctx.accounts.all());
+        let stats = &ctx.hub.stats;
         let traffic = |msgs: &AtomicU64, bytes: &AtomicU64| Traffic {
             msgs: msgs.load(Ordering::Relaxed),
             bytes: bytes.load(Ordering::Relaxed),
@@ -143,8 +141,6 @@ impl Statsz {
         let resources = Resources::of(&ctx.hub.env);
         let slow = ByPeer::of(&stats.slow_consumers);
         let stale = ByPeer::of(&stats.stale_connections);
-        // The server itself is active in the system account.
-        let is_active = |account: &&Arc<Account>| account.is_system || account.is_connected();
         Self {
             start: Time(monitor.start_wall_ns),
             mem: resources.memory,
@@ -152,8 +148,8 @@ impl Statsz {
             cpu: monitor.usage.cpu_percent(),
             connections: ctx.registry.num_open(),
             total_connections: ctx.registry.total(),
-            active_accounts: accounts.iter().filter(is_active).count(),
-            subscriptions: accounts.iter().map(|account| account.sublist.len()).sum(),
+            active_accounts: ctx.accounts.active(),
+            subscriptions: ctx.accounts.subscriptions(),
             sent,
             sent_to_clients: of_clients(sent, sent_to_servers),
             received,

@@ -249,7 +249,7 @@ pub(super) fn varz(monitor: &Monitor) -> Varz {
         write_deadline: nanos(options.write_deadline),
         write_timeout: write_timeout(options.write_timeout),
         process: Process::of(monitor),
-        subscriptions: ctx.accounts.all().iter().map(|a| a.sublist.len()).sum(),
+        subscriptions: ctx.accounts.subscriptions(),
         http_req_stats,
         config: Config {
             config_load_time: Time(settings.loaded_ns),

@@ -16,6 +16,7 @@ use crate::broker::{Account, Arrival, Posts, Sender, Service};
 use crate::conn::{Client, Context};
 use crate::monitor::documents::Document;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// What a request is about.
@@ -212,7 +213,7 @@ impl Request {
         if elsewhere::is_told(&self.subject) {
             return Some((&EVENT, None));
         }
-        let tokens: Vec<&str> = self.subject.split('.').skip(2).collect();
+        let tokens: SmallVec<[&str; 4]> = self.subject.split('.').skip(2).collect();
         // Clients of other accounts only ask about their own, whatever subject they use.
         let own = (!self.account.is_system).then_some(self.account.name.as_str());
         match (&tokens[..], own) {
@@ -277,6 +278,10 @@ impl Service for System {
             }
             if request.subject.starts_with(INBOX) {
                 self.take_answer(&request.subject, request.payload);
+                continue;
+            }
+            // Most servers have nothing to say, and need not wake a thread for that.
+            if *kind == Kind::LocalSubscribers && is_for_others && self.counts_nothing(&request) {
                 continue;
             }
             let tenant = request.tenant.clone();

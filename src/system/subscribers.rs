@@ -103,6 +103,13 @@ impl System {
         });
     }
 
+    /// Whether a short request gets no answer from [`System::count_here`].
+    pub(super) fn counts_nothing(&self, request: &Request) -> bool {
+        let account = || self.ctx.accounts.get(&counted_account(&request.payload)?);
+        request.payload.len() <= SYSTEM_REQUEST_TEXT_MAX
+            && !account().is_some_and(|it| it.is_connected())
+    }
+
     /// Answers another server, which expects a response only if the account has connections here.
     pub(super) fn count_here(&self, request: &Request) {
         let Ok(query) = json::from_slice::<Query>(&request.payload) else { return };

@@ -5,7 +5,7 @@
 //! content of non-regular files. A later read returns newly written data if there is any, and the
 //! cached content otherwise.
 
-use super::{DirLock, File, Fs, Metadata, OpenMode, OsFs, Sharing};
+use super::{DirLock, File, Fs, Metadata, OpenMode, OsFs, READ_FIRST, Sharing};
 use crate::base::lock::{Mutex, Rank};
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
@@ -73,6 +73,8 @@ impl Fs for PipesKept {
             fcntl_setfl(&file, OFlags::empty())?;
         }
         if !(kind.is_file() && read_at_once(&mut file, metadata.len(), &mut content)?) {
+            // Files in `/proc` claim to be empty, and would be read in many small steps.
+            content.reserve(READ_FIRST);
             file.read_to_end(&mut content)?;
         }
         if !kind.is_file() {

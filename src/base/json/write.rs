@@ -113,26 +113,35 @@ impl<F: Formatter> Formatter for Escaping<F> {
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        // Most texts are ASCII, which needs no decoding.
-        if fragment.bytes().all(|byte| !matches!(byte, b'<' | b'>' | b'&' | 0x80..)) {
-            return writer.write_all(fragment.as_bytes());
-        }
-        let escaped = |c| match c {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => true,
-            '\u{fffd}' => self.escape_fffd,
-            _ => false,
-        };
-        let mut rest = fragment;
-        while let Some(at) = rest.find(escaped) {
+        let mut rest = fragment.as_bytes();
+        while let Some(at) = rest.iter().position(|byte| MAY_BE_ESCAPED[usize::from(*byte)]) {
             let (plain, special) = rest.split_at(at);
-            let special = special.chars().next().unwrap_or_default();
-            writer.write_all(plain.as_bytes())?;
-            write!(writer, "\\u{:04x}", u32::from(special))?;
-            rest = &rest[at + special.len_utf8()..];
+            let (text, len): (&[u8], _) = match special {
+                [b'<', ..] => (br"\u003c", 1),
+                [b'>', ..] => (br"\u003e", 1),
+                [b'&', ..] => (br"\u0026", 1),
+                [0xe2, 0x80, 0xa8, ..] => (br"\u2028", 3),
+                [0xe2, 0x80, 0xa9, ..] => (br"\u2029", 3),
+                [0xef, 0xbf, 0xbd, ..] if self.escape_fffd => (br"\ufffd", 3),
+                _ => (&special[..1], 1),
+            };
+            writer.write_all(plain)?;
+            writer.write_all(text)?;
+            rest = &special[len..];
         }
-        writer.write_all(rest.as_bytes())
+        writer.write_all(rest)
     }
 }
+
+/// The first bytes of the characters that [`Escaping`] replaces.
+static MAY_BE_ESCAPED: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0);
+    while byte < table.len() {
+        table[byte] = matches!(byte as u8, b'<' | b'>' | b'&' | 0xe2 | 0xef);
+        byte += 1;
+    }
+    table
+};
 
 #[cfg(test)]
 mod tests {
@@ -144,6 +153,7 @@ mod tests {
         let exact =
             "\"a.\\u003e\\u0026\\u003c\\u2028\\u2029\u{fffd}\\\"\\\\\\n\\b\\u0001\u{7f}\u{e9}\"";
         assert_eq!(String::from_utf8(compact(&text)).unwrap(), exact);
+        assert_eq!(compact(&"\u{20ac}\u{2027}\u{feff}"), "\"\u{20ac}\u{2027}\u{feff}\"".as_bytes());
         let lossy = encode(&text, CompactFormatter, Replacement::InvalidBytes);
         assert_eq!(String::from_utf8(lossy).unwrap(), exact.replace('\u{fffd}', "\\ufffd"));
     }

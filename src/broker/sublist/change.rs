@@ -79,6 +79,7 @@ impl Sublist {
         for some in changes.chunks(CHANGES_PER_HOLD) {
             long_step::count(some.len());
             let mut index = self.index.write();
+            let before = index.count;
             for change in some {
                 if change.comes {
                     index.insert(change.literal, change.sub.clone());
@@ -94,6 +95,7 @@ impl Sublist {
                     }
                 }
             }
+            self.total.fetch_add(index.count.wrapping_sub(before), Ordering::Relaxed);
             interests.clone_from(&index.interests);
         }
         let changed = inserted + removed > 0;

@@ -21,7 +21,7 @@ use crate::wire::subject;
 use arc_swap::ArcSwapOption;
 pub use change::Change;
 use entry::Entry;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use trie::Trie;
 pub use watch::Watcher;
@@ -35,6 +35,8 @@ pub struct Sublist {
     epoch: AtomicU64,
     index: RwLock<Index>,
     stats: Stats,
+    /// The sum of [`Sublist::len`] over a server's lists.
+    pub(super) total: Arc<AtomicUsize>,
     /// Accounts whose cached results depend on these subscriptions. Most accounts have none.
     exporters: ArcSwapOption<Exporters>,
 }
@@ -96,6 +98,7 @@ impl Sublist {
             epoch: AtomicU64::new(0),
             index: RwLock::new(Rank::Sublist, Index::new(seed)),
             stats: Stats::default(),
+            total: Arc::default(),
             exporters: ArcSwapOption::empty(),
         }
     }

@@ -58,7 +58,7 @@ fn server(monitor: &Monitor, text: &mut Text) {
     text.gauge("nats_server_max_connections", "Most clients that may be connected.", max);
     let accepted = ctx.registry.total();
     text.counter("nats_server_accepted_connections_total", "Connections accepted.", accepted);
-    let subscriptions: usize = ctx.accounts.all().iter().map(|a| a.sublist.len()).sum();
+    let subscriptions = ctx.accounts.subscriptions();
     text.gauge("nats_server_subscriptions", "Subscriptions.", subscriptions);
 }
 
