@@ -47,7 +47,9 @@ fn slow_checks_of_waiting_messages_hold_up_no_other_stream() {
     let mut bystander = servers[0].client("b");
     bystander.api_ok("STREAM.CREATE.B", &json!({"name": "B", "num_replicas": 3}));
     let mut client = replicated(&servers, json!({"subjects": ["s.>"]}));
-    client.send((0..3000).map(|n| format!("PUB s.{n}.a 0\r\n\r\n")).collect::<String>());
+    // Half of the subjects have each token of the search, so Bloom filters do not rule it out.
+    client
+        .send((0..3000).map(|n| format!("PUB s.{n}.{0}.{0} 0\r\n\r\n", n % 2)).collect::<String>());
     let last = client.request("s.z.z", "", "").json()["seq"].as_u64().unwrap();
     // Each of these waits for the one before it, and the others wait behind them.
     let (inbox, sid) = client.inbox();
@@ -58,7 +60,7 @@ fn slow_checks_of_waiting_messages_hold_up_no_other_stream() {
     let chain =
         (last..last + 200).map(|seq| publish(format!("Nats-Expected-Last-Sequence: {seq}")));
     let expected = "Nats-Expected-Last-Subject-Sequence";
-    let search = publish(format!("{expected}: 5\r\n{expected}-Subject: *.*.none"));
+    let search = publish(format!("{expected}: 5\r\n{expected}-Subject: *.*.0.1"));
     client.send(chain.collect::<String>() + &search.repeat(REFUSED));
     (0..=200).for_each(|_| drop(client.next(sid)));
     (1..=20).for_each(|seq| assert_eq!(bystander.request("B", "", "").json()["seq"], seq));
