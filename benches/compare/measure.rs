@@ -1,6 +1,5 @@
 //! Reads what a server costs from the kernel's books.
 
-use std::collections::HashMap;
 use std::fs;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -13,14 +12,13 @@ use crate::sample::{Cpu, Sample};
 pub struct Account {
     user_ticks: u64,
     system_ticks: u64,
-    /// Nanoseconds on a CPU, by thread.
-    threads: HashMap<u32, u64>,
+    scheduled: Duration,
 }
 
 impl Account {
     /// That of a process that has not begun.
     pub fn zero() -> Account {
-        Account { user_ticks: 0, system_ticks: 0, threads: HashMap::new() }
+        Account { user_ticks: 0, system_ticks: 0, scheduled: Duration::ZERO }
     }
 
     /// Reads the accounts of these processes, as one.
@@ -36,13 +34,7 @@ impl Account {
         let fields: Vec<&str> =
             stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_ascii_whitespace().collect();
         let ticks = |at: usize| fields.get(at).and_then(|f| f.parse().ok()).unwrap_or(0);
-        let tasks = fs::read_dir(format!("/proc/{pid}/task")).map_err(|e| e.to_string())?;
-        for task in tasks.flatten() {
-            let id = task.file_name().to_string_lossy().parse().unwrap_or(0);
-            let spent = fs::read_to_string(task.path().join("schedstat")).unwrap_or_default();
-            let spent = spent.split_ascii_whitespace().next().and_then(|n| n.parse().ok());
-            self.threads.insert(id, spent.unwrap_or(0));
-        }
+        self.scheduled += scheduled(pid)?;
         self.user_ticks += ticks(11);
         self.system_ticks += ticks(12);
         Ok(())
@@ -53,18 +45,23 @@ impl Account {
     pub fn since(&self, earlier: &Account) -> Cpu {
         let user = (self.user_ticks - earlier.user_ticks) as f64;
         let system = (self.system_ticks - earlier.system_ticks) as f64;
-        let ended = earlier.threads.keys().any(|id| !self.threads.contains_key(id));
-        let before = |id: &u32| earlier.threads.get(id).copied().unwrap_or(0);
-        let spent = |(id, now): (&u32, &u64)| now.saturating_sub(before(id));
-        let scheduled = self.threads.iter().map(spent).sum::<u64>() as f64 / 1e9;
-        let tick = 1.0 / rustix::param::clock_ticks_per_second() as f64;
-        let ticked = (user + system) * tick;
-        // The scheduler's line of a thread goes with it; the ticks of the process stay. Only they
-        // show a thread that began and ended in between.
-        let is_incomplete = ended || ticked > scheduled + 2.0 * tick;
-        let total = if is_incomplete { ticked.max(scheduled) } else { scheduled };
+        let total = self.scheduled.saturating_sub(earlier.scheduled).as_secs_f64();
         let share = if user + system > 0.0 { user / (user + system) } else { 0.0 };
         Cpu { user: total * share, system: total * (1.0 - share), total }
+    }
+}
+
+/// The time that a process has spent on a CPU. Unlike `/proc`, its clock has that of ended threads to the
+/// nanosecond.
+#[allow(unsafe_code)]
+fn scheduled(pid: u32) -> Result<Duration> {
+    // What `clock_getcpuclockid` gives on Linux. macOS lacks that function, and this must build there.
+    let clock = ((!pid << 3) | 2) as libc::clockid_t;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call writes only to `time`.
+    match unsafe { libc::clock_gettime(clock, &raw mut time) } {
+        0 => Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32)),
+        _ => Err(format!("the CPU clock of process {pid}: {}", std::io::Error::last_os_error())),
     }
 }
 
