@@ -498,11 +498,15 @@ pub(super) fn sealed(
 fn create_durably(fs: &dyn Fs, dir: &Path) -> Result<(), BuildError> {
     let missing = |path: &&Path| fs.metadata(path).is_err();
     let missing: Vec<&Path> = dir.ancestors().skip(2).take_while(missing).collect();
-    fs.create_dir_all(dir).map_err(io_error(dir))?;
-    for path in missing.iter().rev().filter_map(|path| path.parent()) {
-        fs.sync_dir(path).map_err(io_error(path))?;
+    let created = fs.create_dir_all(dir).map_err(io_error(dir)).and_then(|()| {
+        let mut parents = missing.iter().rev().filter_map(|path| path.parent());
+        parents.try_for_each(|path| fs.sync_dir(path).map_err(io_error(path)))
+    });
+    if created.is_err() {
+        // The next stream would take folders that exist for durable ones.
+        dir.ancestors().take(2 + missing.len()).for_each(|path| _ = fs.remove_dir(path));
     }
-    Ok(())
+    created
 }
 
 /// Length at which the next block begins, bytes; the same as upstream's choice.
