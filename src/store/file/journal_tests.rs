@@ -143,7 +143,8 @@ fn a_crash_at_any_operation_loses_nothing_that_was_written() {
 #[test]
 fn changes_that_were_not_written_are_written_with_the_next() {
     for fault in [Fault::Io, Fault::NoSpace] {
-        for n in 1..=3 {
+        // The write and the sync.
+        for n in 1..=2 {
             let fs = disk();
             let mut store = made(&fs, None, 3, 3);
             fs.fail_at(n, fault);
