@@ -14,6 +14,8 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Rank {
+    /// Held while a single server creates an account's streams, so that the account does not stop.
+    Creating,
     /// The server's tables of connections, listeners and options.
     ServerRegistry,
     /// The table of accounts.

@@ -156,7 +156,7 @@ fn start_worker(account: &Arc<JsAccount>, lane: Lane) {
     tasks.spawn_blocking_task(async move {
         let mut finished = None;
         while let Some(taken) = account.requests.pop(lane, finished.take()) {
-            if taken.needs_worker {
+            for _ in 0..taken.new_workers {
                 start_worker(&account, lane);
             }
             if account.await_links().await && tasks::panics(work_on(&account, &taken)).await {

@@ -45,13 +45,21 @@ pub fn create_streams(
     js: &Arc<JsAccount>,
     requests: Vec<Result<(StreamConfig, bool), ApiError>>,
 ) -> impl Iterator<Item = Result<Arc<Stream>, ApiError>> {
-    let mut folders = Vec::new();
-    let accepted: Vec<_> = requests.into_iter().map(|one| accept(js, one?, &mut folders)).collect();
+    let (running, mut folders) = (js.keep_running(), Vec::new());
+    let accepted = requests.into_iter().map(|request| match *running {
+        true => accept(js, request?, &mut folders),
+        false => Err(errors::NOT_ENABLED_FOR_ACCOUNT),
+    });
+    let accepted: Vec<_> = accepted.collect();
     let mut installed = staged::install(js.ctx.hub.env.fs(), folders).into_iter();
-    accepted.into_iter().map(move |accepted| match accepted? {
-        Accepted::Exists(name) => js.stream(&name),
-        Accepted::New { info, reserved, is_staged } => {
-            start(js, *info, reserved, if is_staged { installed.next() } else { None })
+    accepted.into_iter().map(move |accepted| {
+        // The iterator owns the guard, so a stop finds all these streams running.
+        let _running = &running;
+        match accepted? {
+            Accepted::Exists(name) => js.stream(&name),
+            Accepted::New { info, reserved, is_staged } => {
+                start(js, *info, reserved, if is_staged { installed.next() } else { None })
+            }
         }
     })
 }
@@ -63,7 +71,6 @@ fn accept<'a>(
     folders: &mut Vec<Staged>,
 ) -> Result<Accepted<'a>, ApiError> {
     let name = config.name.clone();
-    js.check_running()?;
     let creation = js.check(pedantic, |setting| stream_config::check_create(config, setting))?;
     let Creation::New(config) = creation else { return Ok(Accepted::Exists(name)) };
     js.check_beside_restores(&config)?;
@@ -84,7 +91,6 @@ fn start(
     reserved: Reserved<'_>,
     installed: Option<io::Result<()>>,
 ) -> Result<Arc<Stream>, ApiError> {
-    js.check_running()?;
     let name = config.name.clone();
     let stream = match installed {
         Some(installed) => {
@@ -106,7 +112,6 @@ fn start(
         return Err(errors::STREAM_NAME_EXIST);
     }
     drop(reserved);
-    js.check_running().inspect_err(|_| js.remove(&name).iter().for_each(|late| late.stop()))?;
     stream.start_consumers();
     js.publish_stream_advisory(&name, Action::Create);
     Ok(stream)

@@ -44,11 +44,18 @@ async fn after_a_fault_at_any_step_streams_are_whole_or_absent() {
 }
 
 #[tokio::test]
-async fn no_stream_starts_in_an_account_that_has_stopped() {
-    let (_, bench) = bench();
-    let config = StreamConfig { name: "A".into(), ..Default::default() };
-    let mut created = create_streams(&bench.account, vec![Ok((config, false))]);
-    bench.account.stop();
-    assert_eq!(created.next().unwrap().unwrap_err(), errors::NOT_ENABLED_FOR_ACCOUNT);
-    assert_eq!(bench.account.catalog().iter().len(), 0);
+async fn an_account_that_stops_keeps_exactly_the_confirmed_streams() {
+    let (fs, bench) = bench();
+    let (js, runtime) = (&bench.account, tokio::runtime::Handle::current());
+    let config = StreamConfig { name: "EARLY".into(), ..Default::default() };
+    let created = create_streams(js, vec![Ok((config, false))]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let _runtime = runtime.enter();
+            js.stop();
+        });
+        assert_eq!(created.flatten().count(), 1);
+    });
+    assert!(create(&bench).is_empty() && js.streams().is_empty());
+    assert_eq!(fs.read_dir(&js.dir()).unwrap(), [js.dir().join("EARLY")]);
 }

@@ -94,7 +94,7 @@ impl<T> Lines<T> {
     }
 
     /// The next item for a worker, which passes the topic of its last one. `None` ends the worker.
-    /// Call [`Lines::add_worker`] afterwards.
+    /// Then call [`Lines::add_worker`] until it says no.
     pub fn next(&mut self, finished: Option<Topic>) -> Option<(Topic, T)> {
         if let Some(topic) = finished {
             self.finish(topic);
@@ -187,7 +187,7 @@ mod tests {
 
     impl World {
         fn add_worker(&mut self) {
-            if self.lines.add_worker() {
+            while self.lines.add_worker() {
                 self.workers.push(None);
             }
         }

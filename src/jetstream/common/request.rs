@@ -212,8 +212,8 @@ pub struct Taken {
     pub request: Request,
     /// To be passed to the next [`Queue::pop`].
     pub topic: Topic,
-    /// The caller must start another worker.
-    pub needs_worker: bool,
+    /// The caller must start so many more workers.
+    pub new_workers: usize,
 }
 
 impl Default for Queue {
@@ -258,7 +258,8 @@ impl Queue {
         let mut waiting = self.lane(lane).lock();
         let (topic, request) = waiting.requests.next(finished)?;
         waiting.bytes -= request.len();
-        Some(Taken { request, topic, needs_worker: waiting.requests.add_worker() })
+        let new_workers = (0..).take_while(|_| waiting.requests.add_worker()).count();
+        Some(Taken { request, topic, new_workers })
     }
 
     /// See [`Lines::join`].

@@ -3,7 +3,7 @@
 use super::Stream;
 use super::configure::remove_folder;
 use super::transfers::Transfers;
-use crate::base::lock::{Mutex, Rank};
+use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::tasks::for_each_in_parallel;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::common::account::AccountContext;
@@ -16,7 +16,6 @@ use crate::model::StreamConfig;
 use crate::store::file::layout;
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 /// JetStream of one account: its streams, and through `Deref` what they share.
@@ -32,8 +31,7 @@ pub struct JsAccount {
     pub(super) offline: Mutex<BTreeMap<String, (Offline, i64)>>,
     /// The configurations of both. It changes under the lock of `streams`.
     catalog: Mutex<Arc<Catalog>>,
-    /// Set before its streams are stopped.
-    is_stopped: AtomicBool,
+    is_running: Mutex<bool>,
 }
 
 /// Holds the subjects and the room of a stream that is being created, until it is dropped.
@@ -67,7 +65,7 @@ impl JsAccount {
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
             catalog: Mutex::new(Rank::Leaf, Arc::default()),
-            is_stopped: AtomicBool::new(false),
+            is_running: Mutex::new(Rank::Creating, true),
         })
     }
 
@@ -86,7 +84,7 @@ impl JsAccount {
 
     /// Unsubscribes and stops all streams, which persist their state. Blocks.
     pub(in crate::jetstream) fn stop(&self) {
-        self.is_stopped.store(true, Ordering::SeqCst);
+        *self.is_running.lock() = false;
         for sub in self.endpoint().take_subs(true) {
             self.account.sublist.remove(&sub);
             sub.close();
@@ -99,12 +97,9 @@ impl JsAccount {
         offline.iter().for_each(|name| _ = self.end_offline(name));
     }
 
-    /// Fails once the account stops. It then no longer stops the streams that are added.
-    pub(in crate::jetstream) fn check_running(&self) -> Result<(), ApiError> {
-        match self.is_stopped.load(Ordering::SeqCst) {
-            true => Err(errors::NOT_ENABLED_FOR_ACCOUNT),
-            false => Ok(()),
-        }
+    /// Keeps the account from stopping, while streams are created. The value says whether it still runs.
+    pub(in crate::jetstream) fn keep_running(&self) -> Guard<'_, bool> {
+        self.is_running.lock()
     }
 
     /// Lists a stream as offline. The files of its messages count as used storage. Blocks.
