@@ -7,6 +7,7 @@
 use super::directory::{Directory, KnownUser};
 use super::dn::Dn;
 use super::users::ConnectionType;
+use crate::base::sorted::Sort as _;
 use crate::base::text::quote;
 use crate::wire::x509::PeerCert;
 
@@ -73,7 +74,7 @@ fn by_distinguished_name<'a>(
         .collect();
     // Two users' DNs may differ only in RDN order. Sort, so that the choice does not depend on a
     // hash seed.
-    candidates.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+    candidates.order_by(|(a, _), (b, _)| a.name.cmp(&b.name));
     let find = |same: fn(&Dn, &Dn) -> bool| {
         candidates.iter().find(|(_, dn)| same(dn, subject)).map(|(user, _)| *user)
     };

@@ -3,6 +3,7 @@
 //! Leaf nodes and the owners of accounts choose the subjects, so nothing recurses over their tokens.
 
 use crate::base::long_step;
+use crate::base::sorted::Sort as _;
 use crate::wire::subject;
 use smallvec::{SmallVec, smallvec};
 use std::num::NonZeroUsize;
@@ -57,7 +58,7 @@ impl SubjectSet {
     /// A set of valid subjects with their queue groups.
     pub(super) fn of(mut entries: Vec<(&[u8], Option<&[u8]>)>) -> Self {
         // In this order, each new token is the last one of its node, and none has to be moved.
-        entries.sort_by(|(one, _), (other, _)| subject::tokens(one).cmp(subject::tokens(other)));
+        entries.order_by(|(one, _), (other, _)| subject::tokens(one).cmp(subject::tokens(other)));
         let mut set = Self::default();
         entries.into_iter().for_each(|(subject, queue)| set.insert(subject, queue));
         // There may be a set for each of very many users.

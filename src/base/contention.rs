@@ -3,8 +3,8 @@
 //! A lock does not know its server, so the profile covers the whole process, as Go's does.
 
 use super::lock::Rank;
+use crate::base::sorted::SortedMap;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -23,7 +23,8 @@ pub struct Waits {
 
 /// Nanoseconds of waiting per sample; 0 takes none.
 static RATE: AtomicU64 = AtomicU64::new(0);
-static SITES: parking_lot::Mutex<BTreeMap<Site, Waits>> = parking_lot::Mutex::new(BTreeMap::new());
+static SITES: parking_lot::Mutex<SortedMap<Site, Waits>> =
+    parking_lot::Mutex::new(SortedMap::new());
 
 thread_local! {
     /// Nanoseconds that this thread has waited since its last sample.
@@ -36,39 +37,18 @@ pub fn set_rate(ns: i64) {
 }
 
 /// All waits that were sampled so far.
-pub fn waits() -> BTreeMap<Site, Waits> {
+pub fn waits() -> SortedMap<Site, Waits> {
     SITES.lock().clone()
 }
 
-/// Takes a lock with `block`. While the profile is on, calls `attempt` first, so that only real
-/// waits are timed.
-#[inline]
-#[track_caller]
-pub(super) fn acquire<G>(
-    rank: Rank,
-    attempt: impl FnOnce() -> Option<G>,
-    block: impl FnOnce() -> G,
-) -> G {
-    match RATE.load(Ordering::Relaxed) {
-        0 => block(),
-        rate => timed((rank, Location::caller()), rate, attempt, block),
-    }
-}
-
-#[cold]
-#[inline(never)]
-fn timed<G>(
-    site: Site,
-    rate: u64,
-    attempt: impl FnOnce() -> Option<G>,
-    block: impl FnOnce() -> G,
-) -> G {
-    attempt().unwrap_or_else(|| {
-        let start = Instant::now();
-        let guard = block();
+/// Runs `wait`, which takes a lock that another thread holds, and times it while the profile is on.
+pub(super) fn timed(site: Site, wait: impl FnOnce()) {
+    let rate = RATE.load(Ordering::Relaxed);
+    let start = (rate > 0).then(Instant::now);
+    wait();
+    if let Some(start) = start {
         record(site, start.elapsed().as_nanos() as u64, rate);
-        guard
-    })
+    }
 }
 
 fn record(site: Site, ns: u64, rate: u64) {

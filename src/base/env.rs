@@ -10,6 +10,7 @@ use super::secret::Secret;
 use super::signals::SignalMask;
 use super::sim::Process;
 use super::{Clock, Rng, host};
+use crate::base::sorted::Sort as _;
 use std::collections::BTreeMap;
 use std::io::Write;
 
@@ -333,7 +334,7 @@ impl Env {
             return vec![own.unwrap_or(IpAddr::from([127, 0, 0, 1]))];
         }
         let mut interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-        interfaces.sort_by_key(|interface| interface.index);
+        interfaces.order_by_key(|interface| interface.index);
         interfaces.iter().map(if_addrs::Interface::ip).collect()
     }
 

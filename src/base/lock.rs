@@ -4,10 +4,11 @@
 //! check this and panic, so that the first test that takes locks in the wrong order finds the
 //! deadlock, not an operator. ARCHITECTURE.md lists the ranks.
 
-use super::contention::acquire;
+use super::contention;
 use super::limits::LONG_STEP_TIME;
 use super::long_step;
 use std::ops::{Deref, DerefMut};
+use std::panic::Location;
 use std::time::Duration;
 
 /// The order in which threads may take locks, lowest first.
@@ -118,20 +119,26 @@ mod held {
     pub(super) fn pop(_: super::Rank) {}
 }
 
-/// The guard if it came `soon`. A longer wait must not hold a worker of the runtime.
-#[inline]
-fn or_later<G>(soon: Option<G>, block: impl Fn() -> G) -> G {
-    soon.unwrap_or_else(|| wait_long(&block))
-}
-
+/// Waits for a lock that another thread holds. `take` waits for it up to a limit, or without one.
 #[cold]
 #[inline(never)]
-fn wait_long<G>(block: &dyn Fn() -> G) -> G {
-    // As a trait object, so that the runtime's part is compiled once and not for each lock.
+#[track_caller]
+fn contended<G>(rank: Rank, take: impl Fn(Option<Duration>) -> Option<G>) -> G {
     let mut guard = None;
-    let take: &mut dyn FnMut() = &mut || guard = Some(block());
-    long_step::run(take);
-    guard.expect("it has run")
+    wait((rank, Location::caller()), &mut |limit| {
+        guard = take(limit);
+        guard.is_some()
+    });
+    guard.expect("a wait without a limit ends with the lock")
+}
+
+/// A long wait must not hold a worker of the runtime.
+fn wait(site: contention::Site, take: &mut dyn FnMut(Option<Duration>) -> bool) {
+    contention::timed(site, || {
+        if !take(Some(LONG_STEP_TIME)) {
+            long_step::run(|| take(None));
+        }
+    });
 }
 
 /// A mutex with a [`Rank`]. A panic does not poison it; see "Errors and panics" in ARCHITECTURE.md.
@@ -152,8 +159,13 @@ impl<T> Mutex<T> {
     #[track_caller]
     pub fn lock(&self) -> Guard<'_, T> {
         held::push(self.rank);
-        let block = || or_later(self.inner.try_lock_for(LONG_STEP_TIME), || self.inner.lock());
-        let inner = acquire(self.rank, || self.inner.try_lock(), block);
+        let inner = match self.inner.try_lock() {
+            Some(inner) => inner,
+            None => contended(self.rank, |limit| match limit {
+                Some(limit) => self.inner.try_lock_for(limit),
+                None => Some(self.inner.lock()),
+            }),
+        };
         Guard { rank: self.rank, inner }
     }
 
@@ -244,8 +256,13 @@ impl<T> RwLock<T> {
     #[track_caller]
     pub fn read(&self) -> ReadGuard<'_, T> {
         held::push(self.rank);
-        let block = || or_later(self.inner.try_read_for(LONG_STEP_TIME), || self.inner.read());
-        let inner = acquire(self.rank, || self.inner.try_read(), block);
+        let inner = match self.inner.try_read() {
+            Some(inner) => inner,
+            None => contended(self.rank, |limit| match limit {
+                Some(limit) => self.inner.try_read_for(limit),
+                None => Some(self.inner.read()),
+            }),
+        };
         ReadGuard { rank: self.rank, inner }
     }
 
@@ -254,8 +271,13 @@ impl<T> RwLock<T> {
     #[track_caller]
     pub fn write(&self) -> WriteGuard<'_, T> {
         held::push(self.rank);
-        let block = || or_later(self.inner.try_write_for(LONG_STEP_TIME), || self.inner.write());
-        let inner = acquire(self.rank, || self.inner.try_write(), block);
+        let inner = match self.inner.try_write() {
+            Some(inner) => inner,
+            None => contended(self.rank, |limit| match limit {
+                Some(limit) => self.inner.try_write_for(limit),
+                None => Some(self.inner.write()),
+            }),
+        };
         WriteGuard { rank: self.rank, inner }
     }
 }

@@ -9,6 +9,7 @@
 //! Reading a connection, encoding JSON and compressing do that by themselves, and so do ranked
 //! locks when they wait. [`Allowance`] limits the threads that one account gets that way.
 
+use super::call::Call;
 use super::limits::LONG_STEP_TIME;
 use super::lock::{Mutex, Rank};
 use super::tasks;
@@ -99,14 +100,19 @@ fn has_worker() -> bool {
 
 /// Runs `work` on this thread, while another one goes on with its worker.
 pub fn run<T>(work: impl FnOnce() -> T) -> T {
+    let mut work = Call::new(work);
+    run_dyn(&mut || work.run(|work| work()));
+    work.result().expect("it has run")
+}
+
+fn run_dyn(work: &mut dyn FnMut()) {
     if !has_worker() {
         return work();
     }
     PAYER.with_borrow_mut(|payer| payer.iter_mut().for_each(Payer::pay));
     IS_POLLING.set(false);
-    let result = tokio::task::block_in_place(work);
+    tokio::task::block_in_place(work);
     IS_POLLING.set(true);
-    result
 }
 
 /// Like [`run`], if the work `is_long`.

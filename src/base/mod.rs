@@ -10,6 +10,7 @@
 pub mod blocking_task;
 pub mod cache;
 pub mod cached_clock;
+pub(crate) mod call;
 pub mod clock;
 pub mod codec;
 pub mod container;
@@ -34,6 +35,7 @@ pub mod share;
 pub mod signals;
 pub mod sim;
 pub mod small_map;
+pub mod sorted;
 pub mod tally;
 pub mod tasks;
 pub mod text;
@@ -43,3 +45,16 @@ pub mod zone;
 pub use clock::{Clock, Mono};
 pub use env::Env;
 pub use rng::Rng;
+
+/// Lets types that hold objects of a trait derive `Debug`. As a supertrait, `Debug` would be compiled
+/// for each implementation and all that it holds, whether anything prints it or not.
+macro_rules! debug_by_name {
+    ($name:ident) => {
+        impl std::fmt::Debug for dyn $name + '_ {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(stringify!($name))
+            }
+        }
+    };
+}
+pub(crate) use debug_by_name;

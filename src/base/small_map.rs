@@ -1,10 +1,10 @@
 //! A sorted map for the many places that mostly hold one or two entries.
 //!
-//! A `BTreeMap` allocates room for eleven entries with its first one, and a `HashMap` for four.
+//! A `SortedMap` and a `HashMap` allocate room for four entries with their first one.
 
+use crate::base::sorted::SortedMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// Most entries in a slice, which each change copies.
@@ -18,8 +18,7 @@ pub struct SmallMap<K, V>(Entries<K, V>);
 enum Entries<K, V> {
     Few(Box<[(K, V)]>),
     // The box makes the map as small as a slice.
-    #[allow(clippy::box_collection)]
-    Many(Box<BTreeMap<K, V>>),
+    Many(Box<SortedMap<K, V>>),
 }
 
 fn search<K: Borrow<Q>, V, Q: Ord + ?Sized>(few: &[(K, V)], key: &Q) -> Result<usize, usize> {
@@ -138,8 +137,8 @@ impl<K, V> Default for SmallMap<K, V> {
     }
 }
 
-impl<K, V> From<BTreeMap<K, V>> for SmallMap<K, V> {
-    fn from(map: BTreeMap<K, V>) -> Self {
+impl<K, V> From<SortedMap<K, V>> for SmallMap<K, V> {
+    fn from(map: SortedMap<K, V>) -> Self {
         Self(match map.len() {
             ..=FEW_MAX => Entries::Few(map.into_iter().collect()),
             _ => Entries::Many(Box::new(map)),
@@ -169,13 +168,14 @@ impl<K: Serialize, V: Serialize> Serialize for SmallMap<K, V> {
 
 impl<'de, K: Deserialize<'de> + Ord, V: Deserialize<'de>> Deserialize<'de> for SmallMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        BTreeMap::<K, V>::deserialize(from).map(Self::from)
+        SortedMap::<K, V>::deserialize(from).map(Self::from)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::SmallMap;
+    use crate::base::sorted::SortedMap;
     use std::collections::BTreeMap;
 
     #[test]
@@ -189,7 +189,9 @@ mod tests {
                 _ => assert_eq!(map.insert(key, step), model.insert(key, step)),
             }
             assert_eq!((map.get(&key), map.len()), (model.get(&key), model.len()));
-            assert!(map.iter().eq(&model) && map == SmallMap::from(model.clone()));
+            assert!(
+                map.iter().eq(&model) && map == SmallMap::from(SortedMap::from_iter(model.clone()))
+            );
         }
         assert!(map.len() > super::FEW_MAX && map.into_values().eq(model.into_values()));
     }

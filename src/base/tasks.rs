@@ -129,6 +129,15 @@ enum Started {
     Simulated(oneshot::Receiver<Output>),
 }
 
+impl Started {
+    async fn output(self) -> Option<Output> {
+        match self {
+            Self::Thread(thread) => thread.await.ok(),
+            Self::Simulated(job) => job.await.ok(),
+        }
+    }
+}
+
 type Job = Box<dyn FnOnce() + Send>;
 
 /// A thread outside the shared pool that waits for its work. It ends if this is dropped.
@@ -228,10 +237,7 @@ impl TaskScope {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let result = match self.start_blocking(Box::new(|| Box::new(work()))) {
-            Started::Thread(thread) => thread.await.ok()?,
-            Started::Simulated(job) => job.await.ok()?,
-        };
+        let result = self.start_blocking(Box::new(|| Box::new(work()))).output().await?;
         result.downcast().ok().map(|result| *result)
     }
 

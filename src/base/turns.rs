@@ -5,7 +5,8 @@
 //! With several workers, each serves another owner.
 
 use super::lock::{Mutex, Rank};
-use std::collections::{BTreeMap, VecDeque};
+use crate::base::sorted::SortedMap;
+use std::collections::VecDeque;
 
 /// The outcome of a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub struct Turns<T> {
 #[derive(Debug)]
 struct Waiting<T> {
     /// The lanes that have items, by owner.
-    lanes: BTreeMap<String, Lane<T>>,
+    lanes: SortedMap<String, Lane<T>>,
     /// Their owners, in the order of their turns.
     order: VecDeque<String>,
     workers: usize,

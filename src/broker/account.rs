@@ -14,6 +14,7 @@ use super::sublist::Sublist;
 use crate::base::limits::LOG_LINES_OF_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step::{self, Allowance};
+use crate::base::sorted::SortedMap;
 use crate::base::tally::Tally;
 use crate::base::{Clock, Rng};
 use crate::config::accounts::AccountTrace;
@@ -21,7 +22,6 @@ use crate::logging::Budget;
 use crate::wire::subject;
 use crate::wire::transform::Transform;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -61,16 +61,20 @@ pub struct Account {
 
 /// Stores messages that enter an account through a service export. Their publishers belong to
 /// another account and cannot do so themselves.
-pub trait Keeper: Send + Sync + std::fmt::Debug {
+pub trait Keeper: Send + Sync {
     /// Called for each message that an import relays to `subject`.
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts);
 }
 
+crate::base::debug_by_name!(Keeper);
+
 /// The JetStream consumers of an account, on all servers.
-pub trait Consumers: Send + Sync + std::fmt::Debug {
+pub trait Consumers: Send + Sync {
     /// Whether `subject` is an ack subject of one of them.
     fn take_ack(&self, subject: &[u8]) -> bool;
 }
+
+crate::base::debug_by_name!(Consumers);
 
 /// The counters of an account.
 #[derive(Debug, Default)]
@@ -314,7 +318,7 @@ impl Account {
 #[derive(Debug)]
 pub struct Accounts {
     seed: Seed,
-    by_name: Mutex<BTreeMap<String, Arc<Account>>>,
+    by_name: Mutex<SortedMap<String, Arc<Account>>>,
     global: Arc<Account>,
     system: Option<Arc<Account>>,
     next_id: AtomicU64,

@@ -2,8 +2,8 @@
 
 use super::Account;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::model::Rate;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Limits of an account; `None` means no limit.
@@ -84,12 +84,12 @@ pub struct Connections {
 pub struct Elsewhere {
     clients: AtomicU64,
     leafs: AtomicU64,
-    servers: Mutex<BTreeMap<String, Connections>>,
+    servers: Mutex<SortedMap<String, Connections>>,
 }
 
 impl Default for Elsewhere {
     fn default() -> Self {
-        let servers = Mutex::new(Rank::Leaf, BTreeMap::new());
+        let servers = Mutex::new(Rank::Leaf, SortedMap::new());
         Self { clients: AtomicU64::new(0), leafs: AtomicU64::new(0), servers }
     }
 }

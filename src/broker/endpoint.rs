@@ -192,7 +192,7 @@ impl Drop for Postponed {
 }
 
 /// Callbacks from the broker to the owner of a connection.
-pub trait Owner: Send + Sync + std::fmt::Debug {
+pub trait Owner: Send + Sync {
     /// How log lines name the connection.
     fn label(&self) -> String;
     /// The client's description in events, without its server.
@@ -229,6 +229,8 @@ pub trait Owner: Send + Sync + std::fmt::Debug {
         false
     }
 }
+
+crate::base::debug_by_name!(Owner);
 
 /// Messages and payload bytes of one connection.
 #[derive(Debug, Default)]

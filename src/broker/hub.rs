@@ -12,13 +12,13 @@ use super::rounds::Rounds;
 use super::service::ClusterStreams;
 use super::slow_link::SlowLink;
 use crate::base::limits::{MAX_CONTROL_LINE, PEER_LINE_FACTOR};
+use crate::base::sorted::SortedMap;
 use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
 use crate::model::ClientInfo;
 use crate::wire::peer;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -70,7 +70,7 @@ pub struct Hub {
     pub cluster_streams: ArcSwapOption<Weak<dyn ClusterStreams>>,
     /// The names that hubs have for this server's accounts, where they differ: by account, then by
     /// the hub's configured addresses.
-    pub(super) names_at_hubs: ArcSwap<BTreeMap<String, BTreeMap<Vec<String>, String>>>,
+    pub(super) names_at_hubs: ArcSwap<SortedMap<String, SortedMap<Vec<String>, String>>>,
     services: AtomicU64,
 }
 

@@ -14,7 +14,6 @@ use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::same;
 use crate::wire::line::{Arg, Link};
-use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
@@ -67,7 +66,7 @@ impl Wish<'_> {
 }
 
 /// Sends interest updates to other servers.
-pub trait Announcer: Send + Sync + fmt::Debug {
+pub trait Announcer: Send + Sync {
     /// Sends changes of an account's interest. Must not take locks below [`Rank::Interest`].
     fn tell(&self, account: &str, wishes: &[Wish<'_>]);
 
@@ -79,6 +78,8 @@ pub trait Announcer: Send + Sync + fmt::Debug {
         Vec::new()
     }
 }
+
+crate::base::debug_by_name!(Announcer);
 
 /// The bytes of the lines that announce all accounts' interest to routes and gateways.
 #[derive(Debug, Default)]

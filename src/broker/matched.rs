@@ -9,11 +9,11 @@ use super::sub::Subscription;
 use super::sublist::Collect;
 use crate::base::Rng;
 use crate::base::limits::OVERLAPPING_MATCHES_MAX;
+use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::config::accounts::ImportedSubjects;
 use crate::wire::subject::{is_gateway_reply, is_server_request};
 use smallvec::SmallVec;
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
@@ -309,20 +309,20 @@ pub(super) struct Builder<'a> {
     /// The queue groups found so far.
     groups: SmallVec<[Gathered; 2]>,
     /// Their indexes, once there are many.
-    by_name: BTreeMap<Box<[u8]>, usize>,
+    by_name: SortedMap<Box<[u8]>, usize>,
     scope: &'a Scope<'a>,
     subject: &'a [u8],
     /// The queue groups that may get the message, sorted; `None` for all.
     queues: Option<SmallVec<[&'a [u8]; 2]>>,
     /// The addresses of the importing accounts that have targets.
-    importers: BTreeSet<usize>,
+    importers: SortedSet<usize>,
     /// The import being collected, if any; `first` is the index of its first target.
     import: Option<Rc<Imported>>,
     first: usize,
     /// The subscriptions that this import has matched.
     matches: usize,
     /// Those of earlier imports that matched many, by the address of their account.
-    earlier_matches: BTreeMap<usize, usize>,
+    earlier_matches: SortedMap<usize, usize>,
     /// Whether an optimistic-mode gateway was checked, which ties the result to this subject.
     pub guessed: bool,
 }
@@ -337,7 +337,7 @@ impl<'a> Builder<'a> {
         let (by_endpoint, groups) = (hashbrown::HashMap::new(), SmallVec::new());
         let queues = queues.map(|queues| {
             let mut names: SmallVec<[&[u8]; 2]> = queues.split(|b| *b == b' ').collect();
-            names.sort_unstable();
+            names.order();
             names
         });
         if scope.from == Kind::Route {
@@ -348,15 +348,15 @@ impl<'a> Builder<'a> {
             matched,
             by_endpoint,
             groups,
-            by_name: BTreeMap::new(),
-            importers: BTreeSet::new(),
+            by_name: SortedMap::new(),
+            importers: SortedSet::new(),
             scope,
             subject,
             queues,
             import: None,
             first: 0,
             matches: 0,
-            earlier_matches: BTreeMap::new(),
+            earlier_matches: SortedMap::new(),
             guessed: false,
         }
     }
@@ -444,7 +444,7 @@ impl<'a> Builder<'a> {
             }
             let start = self.matched.members.len() as u32;
             let len = members.len() as u32;
-            members.sort_by_cached_key(|(sub, _)| distance(sub));
+            members.order_by_cached_key(|(sub, _)| distance(sub));
             let nearest = members.first().map(|(sub, _)| distance(sub));
             let near = members.iter().take_while(|(sub, _)| Some(distance(sub)) == nearest);
             let near: SmallVec<[u32; 8]> = near.map(|(sub, _)| sub.weight()).collect();

@@ -14,7 +14,6 @@ use crate::base::lazy_box::Vacant;
 use crate::base::limits::{POSTED_BYTES_MAX, POSTED_MESSAGE_MAX, POSTS_MAX};
 use crate::wire::line::{Arg, Unfit};
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 
 /// A message that the server publishes.
@@ -36,11 +35,13 @@ pub struct Post<'a> {
 }
 
 /// Work that runs after all answers are sent, on the thread that caused it.
-pub trait Work: Send + Sync + fmt::Debug {
+pub trait Work: Send + Sync {
     /// Does a part of the work, short enough for a connection's turn. If more is left, the work
     /// adds itself to `posts` again.
     fn run(self: Arc<Self>, posts: &mut Posts);
 }
+
+crate::base::debug_by_name!(Work);
 
 /// Messages in the order of their delivery, and the work that follows.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use super::links::{ExportId, request_info};
 use super::posts::{Post, Posts};
 use super::sub::Subscription;
 use super::{Endpoint, Hub, Kind, SlowLink, Workspace};
-use std::fmt;
+use crate::base::call::Call;
 use std::sync::{Arc, Weak};
 
 /// A message for a service.
@@ -118,7 +118,7 @@ impl Hears {
 }
 
 /// A part of the server with subscriptions. Messages for them go to [`Service::take`].
-pub trait Service: Send + Sync + fmt::Debug {
+pub trait Service: Send + Sync {
     /// Takes all messages for the service from one read of a connection, in order. It runs on that
     /// connection's thread and must not block. It publishes by adding to `posts`; calling
     /// [`publish`] here would panic.
@@ -145,8 +145,10 @@ pub trait Service: Send + Sync + fmt::Debug {
     }
 }
 
+crate::base::debug_by_name!(Service);
+
 /// The streams of a cluster. On other servers, their subscriptions look like those of clients.
-pub trait ClusterStreams: Send + Sync + fmt::Debug {
+pub trait ClusterStreams: Send + Sync {
     /// Whether a stream of `account` acknowledges messages to `to`.
     fn acknowledge(&self, account: &str, to: &[u8]) -> bool;
 
@@ -158,10 +160,17 @@ pub trait ClusterStreams: Send + Sync + fmt::Debug {
     fn route_closed(&self, server_name: &str);
 }
 
+crate::base::debug_by_name!(ClusterStreams);
+
 /// Publishes from a timer, a task or a thread of the server, on behalf of the service of endpoint
 /// `by`. Delivers the messages that `fill` adds before returning; long work may continue in a task.
 /// Do not call it during a delivery; use the [`Posts`] passed there.
 pub fn publish(hub: &Arc<Hub>, by: &Arc<Endpoint>, fill: impl FnOnce(&mut Posts)) {
+    let mut fill = Call::new(fill);
+    publish_dyn(hub, by, &mut |posts| fill.run(|fill| fill(posts)));
+}
+
+fn publish_dyn(hub: &Arc<Hub>, by: &Arc<Endpoint>, fill: &mut dyn FnMut(&mut Posts)) {
     Workspace::with(hub, |_, batch| {
         fill(batch.posts());
         batch.deliver_posts(hub, by, by, hub.env.clock().now());

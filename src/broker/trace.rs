@@ -14,11 +14,11 @@ use super::sub::Subscription;
 use crate::base::json;
 use crate::base::limits::TRACE_REPORT_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::model::Time;
 use crate::wire::headers;
 use serde::Serialize;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -126,7 +126,7 @@ pub struct Trace {
     pub dest: Vec<u8>,
     /// Trace only: the message is not delivered.
     pub only: bool,
-    headers: BTreeMap<String, Vec<String>>,
+    headers: SortedMap<String, Vec<String>>,
     /// Bytes of the message.
     size: usize,
     hop: String,
@@ -143,7 +143,7 @@ struct Report<'a> {
 
 #[derive(Serialize)]
 struct Request<'a> {
-    header: &'a BTreeMap<String, Vec<String>>,
+    header: &'a SortedMap<String, Vec<String>>,
     msgsize: usize,
 }
 
@@ -175,7 +175,7 @@ impl Trace {
         size: usize,
         (dest, only): (Vec<u8>, bool),
     ) -> Self {
-        let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut all: SortedMap<String, Vec<String>> = SortedMap::new();
         for (key, value) in headers::fields(headers) {
             all.entry(text(key)).or_default().push(text(value));
         }

@@ -3,6 +3,7 @@
 //! match byte for byte.
 
 use super::value::{Map, Value, ValueKind};
+use crate::base::sorted::Sort as _;
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
@@ -39,7 +40,7 @@ fn write_value(out: &mut String, value: &Value) {
 
 fn write_map(out: &mut String, map: &Map) {
     let mut entries: Vec<_> = map.iter().collect();
-    entries.sort_by_key(|(key, _)| key.name.as_str());
+    entries.order_by_key(|(key, _)| key.name.as_str());
     out.push('{');
     for (i, (key, value)) in entries.into_iter().enumerate() {
         if i > 0 {

@@ -11,9 +11,9 @@ use crate::auth::permissions::{Queues, split_entry};
 use crate::auth::users::{NkeyUser, Permissions, ResponsePermission, SubjectPermission, User};
 use crate::base::duration::GoDuration;
 use crate::base::secret::Secret;
+use crate::base::sorted::SortedSet;
 use crate::conf::{Map, ValueKind};
 use crate::model::Rate;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,7 +114,7 @@ pub(super) fn top_level(
 }
 
 /// Names and nkeys of all users so far, which must not repeat.
-pub(super) fn names(options: &Options) -> BTreeSet<String> {
+pub(super) fn names(options: &Options) -> SortedSet<String> {
     let users = options.users.iter().map(|u| u.username.clone());
     users.chain(options.nkeys.iter().map(|u| u.nkey.clone())).collect()
 }
@@ -353,7 +353,7 @@ fn connection_types(item: Item<'_>, cx: &mut Cx<'_>) -> Vec<String> {
     const KNOWN: [&str; 7] =
         ["STANDARD", "WEBSOCKET", "LEAFNODE", "LEAFNODE_WS", "MQTT", "MQTT_WS", "IN_PROCESS"];
     let names = cx.strings("allowed connection types", item).unwrap_or_default();
-    let (known, unknown): (BTreeSet<_>, Vec<_>) = names
+    let (known, unknown): (SortedSet<_>, Vec<_>) = names
         .iter()
         .map(|name| name.to_uppercase())
         .fold(Default::default(), |(mut known, mut unknown), name| {

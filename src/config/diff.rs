@@ -14,6 +14,7 @@ use super::gateway::{GatewayOptions, RemoteGateway};
 use super::mqtt::MqttOptions;
 use super::options::{Options, SYSTEM_ACCOUNT, Unsupported};
 use super::websocket::WebsocketOptions;
+use crate::base::sorted::Sort as _;
 use crate::tls::TlsOptions;
 use show::Show;
 use std::time::Duration;
@@ -367,7 +368,7 @@ fn proxies(old: Option<&[String]>, new: Option<&[String]>) -> Vec<String> {
 fn same_set<T: PartialEq>(a: &[T], b: &[T], key: impl Fn(&T) -> &String) -> bool {
     let sorted = |list| {
         let mut list: Vec<&T> = <[T]>::iter(list).collect();
-        list.sort_by_key(|item| key(item).clone());
+        list.order_by_key(|item| key(item).clone());
         list
     };
     sorted(a) == sorted(b)

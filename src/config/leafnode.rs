@@ -10,9 +10,9 @@ use super::{Secret, Url, WriteTimeoutPolicy, listener, schema, tls, url};
 use crate::auth::users::User;
 use crate::base::duration::GoDuration;
 use crate::base::limits;
+use crate::base::sorted::SortedSet;
 use crate::conf::ValueKind;
 use crate::tls::TlsOptions;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -237,7 +237,7 @@ impl LeafNodeOptions {
         if !self.nkey.is_empty() {
             return Err("can not have a single nkey and a users array".to_owned());
         }
-        let mut names = BTreeSet::new();
+        let mut names = SortedSet::new();
         match self.users.iter().find(|user| !names.insert(&user.username)) {
             None => Ok(()),
             Some(user) => {
@@ -274,7 +274,7 @@ fn check_version(version: &str) -> Result<(), String> {
 fn remotes(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<RemoteLeaf>, ConfigError> {
     let items = item
         .array_or(|| format!("Expected remotes field to be an array, got {}", item.type_name()))?;
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     let mut remotes = Vec::with_capacity(items.len());
     for item in items {
         let map = item.map_or(|| {

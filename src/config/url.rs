@@ -3,7 +3,7 @@
 use super::Secret;
 use super::go::quote;
 use super::read::{ConfigError, Cx, Item};
-use std::collections::BTreeSet;
+use crate::base::sorted::SortedSet;
 use std::fmt;
 
 /// A parsed URL.
@@ -139,7 +139,7 @@ pub(super) fn single(item: Item<'_>, what: &str) -> Result<Url, ConfigError> {
 
 /// Reads a list of URLs; removes repeated ones with a warning.
 pub(super) fn list(item: Item<'_>, what: &str, cx: &mut Cx<'_>) -> Result<Vec<Url>, ConfigError> {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let mut urls = Vec::new();
     for element in item.array()? {
         let Some(text) = cx.check(element.string()) else { continue };

@@ -12,8 +12,8 @@ use crate::auth::claims;
 use crate::auth::users::Permissions;
 use crate::base::duration::GoDuration;
 use crate::base::limits::COMPATIBLE_VERSION;
+use crate::base::sorted::SortedSet;
 use crate::base::text::parse_version;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Options that contradict each other; the text is upstream's.
@@ -225,7 +225,7 @@ impl Options {
             let text = "pool_size cannot be negative if pinned accounts are specified";
             return Err(text.to_owned());
         }
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         match pinned.iter().find(|name| !seen.insert(name.as_str())) {
             None => Ok(()),
             Some(name) => {
@@ -238,7 +238,7 @@ impl Options {
 
     fn check_leafnode(&mut self) -> Result<(), String> {
         self.leafnode.check_users()?;
-        let mut names = BTreeSet::new();
+        let mut names = SortedSet::new();
         for remote in &mut self.leafnode.remotes {
             if remote.local_account.is_empty() {
                 remote.local_account = "$G".to_owned();

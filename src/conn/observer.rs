@@ -5,13 +5,12 @@ use super::peer::Activity;
 use crate::broker::{Account, CloseReason, Trace};
 use crate::model::ClientInfo;
 use crate::ocsp::Invalid;
-use std::fmt;
 use std::sync::Arc;
 use tokio::sync::futures::OwnedNotified;
 
 /// Receives connection events. Methods run on the connection's thread, outside of deliveries unless
 /// noted, and must not block.
-pub trait Observer: Send + Sync + fmt::Debug {
+pub trait Observer: Send + Sync {
     /// A client's CONNECT was accepted.
     fn connected(&self, client: &Client);
 
@@ -42,3 +41,5 @@ pub trait Observer: Send + Sync + fmt::Debug {
     /// The trace of a message is complete. This is called during deliveries, too.
     fn traced(&self, trace: &Arc<Trace>);
 }
+
+crate::base::debug_by_name!(Observer);

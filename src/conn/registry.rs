@@ -4,8 +4,8 @@ use super::client::{Client, Snapshot};
 use crate::auth::users::ConnectionType;
 use crate::base::limits::CLOSED_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::ds::ring::Ring;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -28,9 +28,9 @@ fn weight(snapshot: &Snapshot) -> usize {
 pub struct Registry {
     next_cid: AtomicU64,
     total: AtomicU64,
-    clients: Mutex<BTreeMap<u64, Arc<Client>>>,
+    clients: Mutex<SortedMap<u64, Arc<Client>>>,
     /// The ids of account and connection, for each client that an account counts.
-    by_account: Mutex<BTreeSet<(u32, u64)>>,
+    by_account: Mutex<SortedSet<(u32, u64)>>,
     closed: Mutex<Closed>,
     /// The totals of closed MQTT connections. It changes under the lock of `clients`, so that each
     /// connection counts once.
@@ -98,8 +98,8 @@ impl Registry {
             next_cid: AtomicU64::new(1),
             total: AtomicU64::new(0),
             closed_mqtt: Mutex::new(Rank::Leaf, MqttTotals::default()),
-            clients: Mutex::new(Rank::ServerRegistry, BTreeMap::new()),
-            by_account: Mutex::new(Rank::Leaf, BTreeSet::new()),
+            clients: Mutex::new(Rank::ServerRegistry, SortedMap::new()),
+            by_account: Mutex::new(Rank::Leaf, SortedSet::new()),
             closed: Mutex::new(
                 Rank::ServerRegistry,
                 Closed { ring: Ring::new(closed_max), subs: 0 },

@@ -3,6 +3,7 @@
 use crate::auth::authenticator::Authenticator;
 use crate::auth::permissions::CheckerIds;
 use crate::auth::users::ConnectionType;
+use crate::base::sorted::SortedMap;
 use crate::broker::Account;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::config::accounts::AccountOptions;
@@ -11,7 +12,6 @@ use crate::config::options::{Options, WriteTimeoutPolicy};
 use crate::tls::{ServerTls, TlsOptions};
 use crate::wire::info::Info;
 use crate::wire::parser::Limits;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -26,7 +26,7 @@ pub struct Settings {
     /// All options.
     pub options: Arc<Options>,
     /// The index of each of `options.accounts`, by its name.
-    pub account_indexes: Arc<BTreeMap<String, usize>>,
+    pub account_indexes: Arc<SortedMap<String, usize>>,
     /// TLS for clients, with its certificates loaded.
     pub tls: Option<ServerTls>,
     /// Digest of the certificate and key files.

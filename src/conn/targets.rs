@@ -8,6 +8,7 @@ use super::replies::{APIS, Requester, destinations};
 use crate::auth::permissions::Checker;
 use crate::base::limits::{MAX_CONFIG_SUBJECT, RESPONDER_SEARCH_MAX};
 use crate::base::long_step;
+use crate::base::sorted::SortedMap;
 use crate::broker::Account;
 use crate::config::accounts::{ImportKind, ImportedSubjects};
 use crate::model::{RePublish, SubjectTransformConfig};
@@ -18,7 +19,6 @@ use crate::wire::transform::Transform;
 use crate::wire::{headers, subject};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 
 /// Prefixes of the deliver subjects that the servers behind a leaf node choose.
 const OF_SERVERS: [&[u8]; 4] = [b"$JS.M.", b"$JS.S.", b"$MQTT.sub.", b"$MQTT.deliver."];
@@ -170,7 +170,7 @@ struct Snapshot {
 #[serde(default)]
 struct Consumer {
     deliver_subject: String,
-    metadata: BTreeMap<String, String>,
+    metadata: SortedMap<String, String>,
 }
 
 #[derive(Default, Deserialize)]

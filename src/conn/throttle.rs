@@ -6,13 +6,13 @@
 
 use crate::auth::authenticator::Who;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::{Clock, Mono};
 use crate::broker::bucket::{Bucket, Charge};
 use crate::broker::{Account, Endpoint};
 use crate::model::Rate;
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -61,7 +61,7 @@ type NameDigest = [u8; 32];
 struct Table {
     /// By the account's id, the user if it is a user's, and the rate. So a changed rate starts with
     /// a full bucket, and an unchanged one keeps its own.
-    limits: BTreeMap<(u32, Option<NameDigest>, Rate), Arc<Limit>>,
+    limits: SortedMap<(u32, Option<NameDigest>, Rate), Arc<Limit>>,
     /// The number of limits at which the unused ones are removed.
     sweep_at: usize,
 }

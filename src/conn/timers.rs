@@ -4,8 +4,8 @@
 //! connection checks whether it still applies, so nothing must be cancelled.
 
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedSet;
 use crate::base::{Clock, Mono};
-use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tokio::sync::Notify;
 
@@ -33,13 +33,13 @@ pub struct Due {
 /// The queue of deadlines.
 #[derive(Debug)]
 pub struct Timers {
-    queue: Mutex<BTreeSet<Due>>,
+    queue: Mutex<SortedSet<Due>>,
     earlier: Notify,
 }
 
 impl Default for Timers {
     fn default() -> Self {
-        Self { queue: Mutex::new(Rank::Timers, BTreeSet::new()), earlier: Notify::new() }
+        Self { queue: Mutex::new(Rank::Timers, SortedSet::new()), earlier: Notify::new() }
     }
 }
 
@@ -68,8 +68,8 @@ impl Timers {
             let now = clock.now();
             let (due, next) = {
                 let mut queue = self.queue.lock();
-                let later = queue.split_off(&Due { at: Mono(now.0 + 1), cid: 0, kind: Kind::Auth });
-                let due = std::mem::replace(&mut *queue, later);
+                let due: Vec<Due> =
+                    std::iter::from_fn(|| queue.pop_first_if(|due| due.at <= now)).collect();
                 (due, queue.first().map(|d| d.at))
             };
             for due in due {

@@ -37,6 +37,7 @@ pub use context::{Context, Identity};
 pub use stream::JsAccount;
 
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::broker::Account;
 use crate::config::accounts::AccountJetStream;
 use crate::raft::log::LogError;
@@ -49,7 +50,6 @@ use consumer::StreamExt;
 use errors::ApiError;
 use meta::Cluster;
 use reservations::Capacity;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// JetStream of a server.
@@ -58,7 +58,7 @@ pub struct JetStream {
     ctx: Arc<Context>,
     accounts: Arc<EnabledAccounts>,
     /// Accounts without JetStream.
-    disabled: Mutex<BTreeMap<String, Arc<DisabledAccount>>>,
+    disabled: Mutex<SortedMap<String, Arc<DisabledAccount>>>,
     cluster: Mutex<Option<Arc<ClusterApi>>>,
 }
 
@@ -66,7 +66,7 @@ impl JetStream {
     /// JetStream without accounts.
     pub fn new(ctx: Arc<Context>) -> Self {
         let accounts = EnabledAccounts::new(&ctx);
-        let disabled = Mutex::new(Rank::JetStream, BTreeMap::new());
+        let disabled = Mutex::new(Rank::JetStream, SortedMap::new());
         Self { ctx, accounts, disabled, cluster: Mutex::new(Rank::Leaf, None) }
     }
 

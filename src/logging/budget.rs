@@ -8,7 +8,7 @@
 use crate::base::Mono;
 use crate::base::limits::LOG_LINES_OF_PLACE;
 use crate::base::lock::{Mutex, Rank};
-use std::collections::BTreeMap;
+use crate::base::sorted::SortedMap;
 use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -38,11 +38,11 @@ impl Budget {
 
 /// The budgets of the places in the code that have logged.
 #[derive(Debug)]
-pub(super) struct Places(Mutex<BTreeMap<&'static Location<'static>, Budget>>);
+pub(super) struct Places(Mutex<SortedMap<&'static Location<'static>, Budget>>);
 
 impl Default for Places {
     fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, BTreeMap::new()))
+        Self(Mutex::new(Rank::Leaf, SortedMap::new()))
     }
 }
 

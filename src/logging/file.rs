@@ -8,6 +8,7 @@ use super::writer::Lines;
 use super::{Level, LogError};
 use crate::base::Env;
 use crate::base::fs::{File, OpenMode, reason};
+use crate::base::sorted::Sort as _;
 use crate::base::zone::Civil;
 use std::fmt::Arguments;
 use std::io;
@@ -183,7 +184,7 @@ impl LogFile {
             .filter_map(|path| path.file_name()?.to_str().map(str::to_owned))
             .filter(|name| name.strip_prefix(&base).is_some_and(is_stamp))
             .collect();
-        names.sort();
+        names.order();
         Ok(names)
     }
 }

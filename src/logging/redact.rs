@@ -3,8 +3,8 @@
 //! A client may send any text, so beside the fields of valid JSON this looks for a key, then `:` or
 //! `=`, and then a value up to a quote, comma, brace or line end.
 
+use crate::base::sorted::SortedSet;
 use crate::wire::json;
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 const MASK: &[u8] = b"[REDACTED]";
@@ -20,7 +20,7 @@ pub fn redact_connect(proto: &[u8]) -> Vec<u8> {
     let (mut out, mut copied) = (Vec::new(), 0);
     let members = members.unwrap_or_default();
     let tokens = members.iter().filter(|(name, _)| name.eq_ignore_ascii_case("auth_token"));
-    let tokens: BTreeSet<&[u8]> = tokens.map(|(_, value)| *value).collect();
+    let tokens: SortedSet<&[u8]> = tokens.map(|(_, value)| *value).collect();
     for &(ref name, value) in &members {
         let [b'"', text @ .., b'"'] = value else { continue };
         let shown = match name.to_uppercase().as_str() {

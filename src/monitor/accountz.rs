@@ -8,11 +8,11 @@ use super::reply::{Refusal, Reply};
 use super::subsz::Stats;
 use crate::auth::claims;
 use crate::base::json::is_zero;
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::config::accounts::Mapping;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 #[derive(Debug, Serialize)]
@@ -39,8 +39,8 @@ struct Detail {
     leafnode_connections: u64,
     client_connections: u64,
     subscriptions: usize,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    mappings: BTreeMap<String, Vec<Destination>>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    mappings: SortedMap<String, Vec<Destination>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     exports: Vec<Exported>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -49,8 +49,8 @@ struct Detail {
     claims: Option<Claims>,
     name_tag: String,
     sublist_stats: Stats,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    responses: BTreeMap<String, Imported>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    responses: SortedMap<String, Imported>,
 }
 
 /// Fields shown only for accounts with a JWT.
@@ -64,8 +64,8 @@ struct Claims {
     decoded: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "is_zero")]
     validation_result_jwt: claims::Issues,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    revoked_user: BTreeMap<String, Seconds>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    revoked_user: SortedMap<String, Seconds>,
 }
 
 #[derive(Debug, Serialize)]
@@ -150,7 +150,7 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
 
 /// A mapping's destinations with cumulative weights: unscoped ones first, by ascending weight.
 fn destinations(mapping: &Mapping) -> Vec<Destination> {
-    let mut by_cluster: BTreeMap<&str, Vec<(u8, &str)>> = BTreeMap::from([("", Vec::new())]);
+    let mut by_cluster: SortedMap<&str, Vec<(u8, &str)>> = SortedMap::from([("", Vec::new())]);
     for dest in &mapping.dests {
         by_cluster.entry(&dest.cluster).or_default().push((dest.weight, &dest.subject));
     }
@@ -162,7 +162,7 @@ fn destinations(mapping: &Mapping) -> Vec<Destination> {
         if sum < 100 && !explicit {
             dests.push((100 - sum, &unchanged));
         }
-        dests.sort_by_key(|(weight, _)| *weight);
+        dests.order_by_key(|(weight, _)| *weight);
         let mut sum = 0_u8;
         for (weight, subject) in dests {
             sum = sum.saturating_add(weight);

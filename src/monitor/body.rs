@@ -4,14 +4,15 @@
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use std::convert::Infallible;
-use std::fmt::Debug;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// Produces a body on a network thread, so it must not take locks.
-pub trait Chunks: Iterator<Item = Vec<u8>> + Debug + Send {}
+pub trait Chunks: Iterator<Item = Vec<u8>> + Send {}
 
-impl<T: Iterator<Item = Vec<u8>> + Debug + Send> Chunks for T {}
+crate::base::debug_by_name!(Chunks);
+
+impl<T: Iterator<Item = Vec<u8>> + Send> Chunks for T {}
 
 /// A body of a known length.
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use super::json::{Time, uptime};
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
+use crate::base::sorted::SortedMap;
 use crate::base::text::go_duration;
 use crate::conn::gateway::{AccountInterest, Gateway, GatewaySnapshot, NO_INTEREST_MAX};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Debug, Serialize)]
@@ -22,8 +22,8 @@ struct Gatewayz {
     host: String,
     #[serde(skip_serializing_if = "is_zero")]
     port: i64,
-    outbound_gateways: Option<BTreeMap<String, Remote>>,
-    inbound_gateways: BTreeMap<String, Vec<Remote>>,
+    outbound_gateways: Option<SortedMap<String, Remote>>,
+    inbound_gateways: SortedMap<String, Vec<Remote>>,
 }
 
 /// A connection to or from another cluster.
@@ -166,8 +166,8 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let gateways = monitor.ctx.gateways.as_ref();
     let info = gateways.map(|gateways| gateways.info()).unwrap_or_default();
     let outbound = gateways.map(|gateways| gateways.outbound()).unwrap_or_default();
-    let outbound: BTreeMap<_, _> = outbound.iter().filter_map(|one| shown.remote(one)).collect();
-    let mut inbound: BTreeMap<_, Vec<Remote>> = BTreeMap::new();
+    let outbound: SortedMap<_, _> = outbound.iter().filter_map(|one| shown.remote(one)).collect();
+    let mut inbound: SortedMap<_, Vec<Remote>> = SortedMap::new();
     for gateway in gateways.map(|gateways| gateways.inbound()).unwrap_or_default() {
         if let Some((name, remote)) = shown.remote(&gateway) {
             inbound.entry(name).or_default().push(remote);

@@ -4,9 +4,9 @@ use super::Monitor;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
+use crate::base::sorted::SortedMap;
 use crate::jetstream::JetStream;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::sync::Weak;
 
 /// The length of a queue.
@@ -36,8 +36,8 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.reply(&queues)
 }
 
-fn of_jetstream(jetstream: &JetStream) -> BTreeMap<String, QueueLength> {
-    let mut queues = BTreeMap::new();
+fn of_jetstream(jetstream: &JetStream) -> SortedMap<String, QueueLength> {
+    let mut queues = SortedMap::new();
     let mut add = |name: String, pending: usize| {
         queues.insert(name, QueueLength { pending, in_progress: 0 });
     };

@@ -1,24 +1,23 @@
 //! JSON encoding that matches upstream: integral floats without a fraction, times and durations in
 //! Go's formats.
 
-use crate::base::json::{Replacement, encode, encode_within};
+use crate::base::json::{Layout, Replacement, encode, encode_within};
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
-use serde_json::ser::{CompactFormatter, PrettyFormatter};
 
 /// Encodes `value` as indented JSON.
 pub fn pretty(value: &impl Serialize) -> Vec<u8> {
-    encode(value, PrettyFormatter::with_indent(b"  "), Replacement::InvalidBytes)
+    encode(value, Layout::Indented, Replacement::InvalidBytes)
 }
 
 /// Encodes `value` as single-line JSON.
 pub fn compact(value: &impl Serialize) -> Vec<u8> {
-    encode(value, CompactFormatter, Replacement::InvalidBytes)
+    encode(value, Layout::Compact, Replacement::InvalidBytes)
 }
 
 /// Like [`compact`]; `None` if that takes more than `max` bytes.
 pub fn compact_within(value: &impl Serialize, max: usize) -> Option<Vec<u8>> {
-    encode_within(value, CompactFormatter, Replacement::InvalidBytes, max)
+    encode_within(value, Layout::Compact, Replacement::InvalidBytes, max)
 }
 
 /// A point of time, nanoseconds since the Unix epoch, in UTC.

@@ -3,13 +3,13 @@
 use super::json::Seconds;
 use crate::auth::claims::account::{self as claims, Revocations, Sharing};
 use crate::base::json::is_zero;
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::broker::Account;
 use crate::broker::account::Accounts;
 use crate::broker::links::PendingResponse;
 use crate::config::accounts::{Export, ExportKind, Import, ImportKind, ImportedSubjects};
 use crate::config::accounts::{ServiceLatency, ServiceResponse};
 use serde::{Serialize, Serializer};
-use std::collections::BTreeMap;
 
 /// System services that every account imports: the local subject, then the prefix and suffix that
 /// surround the account name in the system account's subject.
@@ -36,8 +36,8 @@ pub struct Exported {
     service_latency: Option<Latency>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     approved_accounts: Vec<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    revoked_activations: BTreeMap<String, Seconds>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    revoked_activations: SortedMap<String, Seconds>,
 }
 
 /// An import.
@@ -75,7 +75,7 @@ fn sampling<S: Serializer>(percent: &i32, serializer: S) -> Result<S::Ok, S::Err
 }
 
 /// Revoked keys with their revocation times.
-pub fn revoked(revocations: &Revocations) -> BTreeMap<String, Seconds> {
+pub fn revoked(revocations: &Revocations) -> SortedMap<String, Seconds> {
     revocations.iter().map(|(key, unix_s)| (key.clone(), Seconds(*unix_s))).collect()
 }
 
@@ -107,11 +107,11 @@ impl Exported {
         let exports = account.exports();
         let claimed =
             claimed.iter().map(|one| ((&*one.subject, matches!(one.kind, Sharing::Service)), one));
-        let claimed: BTreeMap<_, _> = claimed.collect();
+        let claimed: SortedMap<_, _> = claimed.collect();
         let claim =
             |export: &Export| claimed.get(&(&*export.subject, export.is_service())).copied();
         let mut all: Vec<Self> = exports.iter().map(|one| Self::of(one, claim(one))).collect();
-        all.sort_by_key(|export| export.r#type);
+        all.order_by_key(|export| export.r#type);
         all
     }
 
@@ -170,7 +170,7 @@ impl Imported {
             })
         };
         let mut all: Vec<Self> = imports.iter().filter_map(one).collect();
-        all.sort_by_key(|import| import.r#type != "stream");
+        all.order_by_key(|import| import.r#type != "stream");
         if let Some(system) = accounts.system().filter(|system| system.name != account.name) {
             let of_system = |(here, there)| Self::of_system(account, system, here, there);
             all.extend(SYSTEM_SERVICES.map(of_system));
@@ -179,7 +179,7 @@ impl Imported {
     }
 
     /// Pending responses of the account's services, by the reply subject that the responder sees.
-    pub fn responses(account: &Account) -> BTreeMap<String, Self> {
+    pub fn responses(account: &Account) -> SortedMap<String, Self> {
         let one = |PendingResponse { local_subject, account, subject, latency }| Self {
             subject,
             account,

@@ -1,6 +1,7 @@
 //! The JetStream meta group, as shown in `/jsz`, `/varz` and `STATSZ`.
 
 use crate::base::json::is_zero;
+use crate::base::sorted::Sort as _;
 use crate::jetstream::JetStream;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::events::PeerInfo;
@@ -59,7 +60,7 @@ impl MetaCluster {
             .filter(|peer| peer.id != cluster.node.id || status.leader.is_none());
         let mut replicas: Vec<PeerInfo> =
             listed.map(|peer| cluster.node.peer_info(peer.id, &status)).collect();
-        replicas.sort_by(|a, b| a.name.cmp(&b.name));
+        replicas.order_by(|a, b| a.name.cmp(&b.name));
         let waiting = jetstream.accounts().into_iter().map(|account| account.requests.waiting());
         let (requests, infos) = waiting.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
         Some(Self {

@@ -66,6 +66,7 @@ use crate::base::fs::Gate;
 use crate::base::lane::Lane;
 use crate::base::limits::{MONITOR_ANSWERS_MAX, MONITOR_KEPT_MAX, MONITOR_KEPT_SHARE};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::{Clock, Mono};
 use crate::broker::Account;
 use crate::conn::Context;
@@ -73,7 +74,6 @@ use crate::jetstream::JetStream;
 use arc_swap::ArcSwapOption;
 use json::Time;
 use process::Usage;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
@@ -104,7 +104,7 @@ pub struct Monitor {
     /// Limits how many HTTP connections stay open between requests.
     kept: Arc<Semaphore>,
     /// HTTP request counts by endpoint.
-    requests: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+    requests: Arc<Mutex<SortedMap<&'static str, u64>>>,
     /// Whether this clone serves HTTP. Only HTTP requests are counted.
     over_http: bool,
     /// Most bytes of a document for a request over NATS.
@@ -138,7 +138,7 @@ impl Monitor {
             answers: Lane::new(MONITOR_ANSWERS_MAX),
             health_checks: Lane::new(MONITOR_ANSWERS_MAX),
             kept: Arc::new(Semaphore::new(kept.min(MONITOR_KEPT_MAX))),
-            requests: Arc::new(Mutex::new(Rank::Leaf, BTreeMap::new())),
+            requests: Arc::new(Mutex::new(Rank::Leaf, SortedMap::new())),
             over_http: true,
             document_max: usize::MAX,
         }

@@ -6,9 +6,9 @@ use super::query::Query;
 use super::reply::Reply;
 use crate::base::contention;
 use crate::base::sampler::{self, Frame, PERIOD};
+use crate::base::sorted::{Sort as _, SortedMap};
 use hyper::{StatusCode, Uri};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Length of a profile over HTTP: Go's default for the CPU, and the longest one.
@@ -37,7 +37,7 @@ impl Monitor {
 
     /// The waits for locks during the next `duration`, or all so far if that is zero.
     pub async fn block_profile(&self, duration: Duration, as_text: bool) -> Vec<u8> {
-        let (start_ns, mut before) = (self.clock().wall_ns(), BTreeMap::new());
+        let (start_ns, mut before) = (self.clock().wall_ns(), SortedMap::new());
         if !duration.is_zero() {
             before = contention::waits();
             self.clock().sleep(duration).await;
@@ -87,7 +87,7 @@ impl Monitor {
 
 /// One sample for each distinct address. Blocks, since it looks up their functions.
 fn by_address(addresses: &[usize]) -> Vec<Sample> {
-    let mut counts = BTreeMap::<usize, u64>::new();
+    let mut counts = SortedMap::<usize, u64>::new();
     addresses.iter().for_each(|address| *counts.entry(*address).or_default() += 1);
     let (resolved, period) = (sampler::resolve(counts.keys().copied()), PERIOD.as_nanos() as u64);
     let sample = |((address, count), frames)| Sample { address, frames, count, ns: count * period };
@@ -97,7 +97,7 @@ fn by_address(addresses: &[usize]) -> Vec<Sample> {
 /// A block profile for people, longest wait first. As in Go's, a line has cycles and a count; here
 /// a cycle is a nanosecond.
 fn block_text(mut samples: Vec<Sample>) -> String {
-    samples.sort_by_key(|sample| Reverse(sample.ns));
+    samples.order_by_key(|sample| Reverse(sample.ns));
     let mut text = "--- contention:\ncycles/second=1000000000\n".to_owned();
     for Sample { frames, count, ns, .. } in samples {
         for Frame { function, file, line } in frames {

@@ -4,13 +4,13 @@ use super::Monitor;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
+use crate::base::sorted::SortedMap;
 use crate::base::text::go_duration;
 use crate::jetstream::group::Group;
 use crate::jetstream::meta::Cluster;
 use crate::model::{StreamState, Time};
 use hyper::StatusCode;
 use serde::Serialize;
-use std::collections::BTreeMap;
 
 /// A group as one of its members sees it.
 #[derive(Debug, Serialize)]
@@ -47,7 +47,7 @@ struct Raftz {
     ipq_resp_len: usize,
     ipq_apply_len: usize,
     wal: StreamState,
-    peers: BTreeMap<String, Peer>,
+    peers: SortedMap<String, Peer>,
 }
 
 #[derive(Debug, Serialize)]
@@ -63,7 +63,7 @@ struct Peer {
 pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let none = |text| match monitor.over_http {
         true => Ok(Reply::text(StatusCode::NOT_FOUND, text)),
-        false => monitor.reply(&BTreeMap::<String, Raftz>::new()),
+        false => monitor.reply(&SortedMap::<String, Raftz>::new()),
     };
     let cluster = monitor.jetstream().and_then(|jetstream| jetstream.cluster());
     let (Some(cluster), Some(system)) = (cluster, monitor.ctx.accounts.system()) else {
@@ -71,14 +71,14 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     };
     let (account, wanted) = (query.text("acc"), query.text("group"));
     let account = if account.is_empty() { &system.name } else { account };
-    let mut groups = BTreeMap::new();
+    let mut groups = SortedMap::new();
     for group in cluster.node.groups.all().iter().filter(|group| group.account == *account) {
         if wanted.is_empty() || wanted == group.name {
             groups.insert(group.name.clone(), describe(&cluster, group));
         }
     }
     let accounts = [(account, groups)].into_iter().filter(|(_, groups)| !groups.is_empty());
-    monitor.reply(&accounts.collect::<BTreeMap<_, _>>())
+    monitor.reply(&accounts.collect::<SortedMap<_, _>>())
 }
 
 fn describe(cluster: &Cluster, group: &Group) -> Raftz {

@@ -10,6 +10,7 @@ use crate::base::container::go_memory_limit;
 use crate::base::fs::GateStats;
 use crate::base::host::Resources;
 use crate::base::json::is_zero;
+use crate::base::sorted::SortedMap;
 use crate::broker::kind::ByKind;
 use crate::config::feature_flags;
 use crate::config::operator::TrustedOperator;
@@ -40,7 +41,7 @@ pub(super) struct Varz {
     #[serde(flatten)]
     traffic: Traffic,
     subscriptions: usize,
-    http_req_stats: BTreeMap<&'static str, u64>,
+    http_req_stats: SortedMap<&'static str, u64>,
     #[serde(flatten)]
     config: Config,
     #[serde(skip_serializing_if = "Option::is_none")]

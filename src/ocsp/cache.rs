@@ -4,6 +4,7 @@
 use crate::base::clock::Clock;
 use crate::base::fs::reason;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::{Env, json};
 use crate::config::operator::OcspCacheOptions;
 use crate::logging::Logger;
@@ -13,7 +14,6 @@ use crate::wire::s2;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -94,7 +94,7 @@ pub struct Cache {
 #[derive(Debug, Default)]
 struct State {
     /// By the SHA-256 of the certificate, as base64.
-    answers: BTreeMap<String, Kept>,
+    answers: SortedMap<String, Kept>,
     hits: u64,
     misses: u64,
     has_changed: bool,
@@ -130,23 +130,23 @@ impl Cache {
         self.folder().join("cache.json")
     }
 
-    fn load(&self) -> io::Result<BTreeMap<String, Kept>> {
+    fn load(&self) -> io::Result<SortedMap<String, Kept>> {
         let file = self.env.fs().read(&self.path())?;
-        let answers: BTreeMap<String, Kept> = json::from_slice(&file).map_err(io::Error::other)?;
+        let answers: SortedMap<String, Kept> = json::from_slice(&file).map_err(io::Error::other)?;
         let read = answers.into_iter().filter_map(|(key, kept)| Some((key, kept.unpacked()?)));
         Ok(read.collect())
     }
 
     /// Writes the cache to disk if it has changed.
     pub(super) fn save(&self) {
-        let answers: BTreeMap<String, Kept> = {
+        let answers: SortedMap<String, Kept> = {
             let mut state = self.state.lock();
             if !std::mem::take(&mut state.has_changed) {
                 return;
             }
             state.answers.clone()
         };
-        let answers: BTreeMap<_, _> =
+        let answers: SortedMap<_, _> =
             answers.iter().map(|(key, kept)| (key, kept.packed())).collect();
         let fs = self.env.fs();
         let saved = fs

@@ -6,9 +6,9 @@
 use super::staple::{current_answer, renew_after};
 use super::{Method, ask};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::{Env, Mono};
 use crate::tls::ocsp::{self, Answer, Status};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Longest wait for one responder.
@@ -19,12 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ServerStatuses {
     env: Env,
     /// The last response for each certificate, and when to refresh it.
-    known: Mutex<BTreeMap<Vec<u8>, (Answer, Mono)>>,
+    known: Mutex<SortedMap<Vec<u8>, (Answer, Mono)>>,
 }
 
 impl ServerStatuses {
     pub fn new(env: &Env) -> Self {
-        Self { env: env.clone(), known: Mutex::new(Rank::Leaf, BTreeMap::new()) }
+        Self { env: env.clone(), known: Mutex::new(Rank::Leaf, SortedMap::new()) }
     }
 
     /// Checks the first certificate of a verified `chain`. Asks the `configured` responders before

@@ -1,20 +1,20 @@
 //! The loaded accounts: by name, by the accounts that they import from, and by their expiries.
 
 use super::Known;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::base::sorted::{SortedMap, SortedSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The loaded accounts. Each index holds pairs of a key and an account's name.
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
-    by_name: BTreeMap<String, Arc<Known>>,
-    by_exporter: BTreeSet<(String, Arc<str>)>,
-    by_expiry: BTreeSet<(i64, Arc<str>)>,
+    by_name: SortedMap<String, Arc<Known>>,
+    by_exporter: SortedSet<(String, Arc<str>)>,
+    by_expiry: SortedSet<(i64, Arc<str>)>,
 }
 
 impl Loaded {
-    pub fn by_name(&self) -> &BTreeMap<String, Arc<Known>> {
+    pub fn by_name(&self) -> &SortedMap<String, Arc<Known>> {
         &self.by_name
     }
 
@@ -39,7 +39,7 @@ impl Loaded {
     }
 
     /// The accounts whose claims import from one of these.
-    pub fn importers_of(&self, exporters: &BTreeSet<String>) -> BTreeSet<String> {
+    pub fn importers_of(&self, exporters: &SortedSet<String>) -> SortedSet<String> {
         let found = exporters.iter().flat_map(|exporter| {
             let from = self.by_exporter.range((exporter.clone(), Arc::default())..);
             from.take_while(move |(key, _)| key == exporter)
@@ -53,7 +53,7 @@ impl Loaded {
     }
 
     /// The accounts that expire in these Unix seconds, or have an activation that does.
-    pub fn expiring(&self, due: &RangeInclusive<i64>) -> BTreeSet<String> {
+    pub fn expiring(&self, due: &RangeInclusive<i64>) -> SortedSet<String> {
         let from = self.by_expiry.range((*due.start(), Arc::default())..);
         from.take_while(|(at, _)| due.contains(at)).map(|(_, name)| name.to_string()).collect()
     }
@@ -64,6 +64,7 @@ mod tests {
     use super::*;
     use crate::auth::claims::account::Import;
     use crate::auth::claims::{Account, Claims};
+    use std::collections::BTreeSet;
     use std::sync::Once;
 
     fn known(exporter: &str, expires: i64, activation_expires: i64) -> Arc<Known> {

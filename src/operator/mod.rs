@@ -33,6 +33,7 @@ use crate::auth::permissions::{Checker, CheckerIds};
 use crate::base::lane::Lane;
 use crate::base::limits::{ACCOUNT_DISPLAY_NAME_MAX, RESOLVER_FETCHES_MAX};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedSet;
 use crate::base::tally::Tally;
 use crate::base::text::go_duration;
 use crate::base::{Env, Mono, long_step};
@@ -44,8 +45,6 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use loaded::Loaded;
 use resolver::directory::{Directory, StoreError};
 use resolver::{FetchError, Resolver};
-use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock, Weak};
@@ -66,13 +65,13 @@ fn read<T>(jwt: &str, work: impl FnOnce() -> T) -> T {
 }
 
 /// Callbacks from the operator to its server.
-pub trait Host: Send + Sync + Debug {
+pub trait Host: Send + Sync {
     /// Applies the `changed` accounts and revalidates their connections. `accounts` has their options,
     /// those of their importers, and those of all accounts that the imports of these lead to.
     fn accounts_changed(
         self: Arc<Self>,
         accounts: Vec<AccountOptions>,
-        changed: BTreeSet<String>,
+        changed: SortedSet<String>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
     /// The server info for responses, as JSON.
@@ -81,6 +80,8 @@ pub trait Host: Send + Sync + Debug {
     /// How many other servers share the system account.
     fn other_servers(&self) -> usize;
 }
+
+crate::base::debug_by_name!(Host);
 
 /// Why an account cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -163,9 +164,9 @@ impl Known {
 #[derive(Debug, Default)]
 struct Trust {
     /// Public keys that sign accounts.
-    keys: BTreeSet<String>,
+    keys: SortedSet<String>,
     /// The signing keys of operators with `strict_signing_key_usage`.
-    strict: BTreeSet<String>,
+    strict: SortedSet<String>,
     /// The identity key of the first such operator, which may not sign accounts itself.
     strict_operator: Option<String>,
     /// Name of the system account.
@@ -191,7 +192,7 @@ impl Trust {
 }
 
 /// `resolver_pinned_accounts` plus the system account; empty if no account is pinned.
-fn pinned(options: &Options) -> BTreeSet<String> {
+fn pinned(options: &Options) -> SortedSet<String> {
     let pinned = &options.operator.resolver_pinned_accounts;
     let system = Some(&options.system_account).filter(|s| !s.is_empty() && !pinned.is_empty());
     pinned.iter().chain(system).cloned().collect()
@@ -205,7 +206,7 @@ pub struct Operator {
     checker_ids: CheckerIds,
     trust: Trust,
     /// The only accounts that may connect; empty means all.
-    pinned: ArcSwap<BTreeSet<String>>,
+    pinned: ArcSwap<SortedSet<String>>,
     /// Number of clients refused because their account is not pinned.
     pinned_fails: AtomicU64,
     resolver: ArcSwapOption<Resolver>,
@@ -213,15 +214,15 @@ pub struct Operator {
     resolver_replaced: Notify,
     accounts: Mutex<Loaded>,
     /// Accounts that could not be loaded because their latest trusted JWT had expired.
-    lapsed: Mutex<BTreeSet<String>>,
+    lapsed: Mutex<SortedSet<String>>,
     /// Limits how many accounts are fetched at once.
     fetches: Lane,
     /// The accounts that [`Operator::retry`] is busy with.
-    retrying: Mutex<BTreeSet<String>>,
+    retrying: Mutex<SortedSet<String>>,
     /// Serializes account updates.
     changing: Arc<tokio::sync::Mutex<()>>,
     /// Accounts that are loaded, but whose limits and imports do not hold yet.
-    unapplied: Mutex<BTreeSet<String>>,
+    unapplied: Mutex<SortedSet<String>>,
     /// Wakes the expiry task, since an update may have added an earlier deadline.
     changed: Notify,
     host: OnceLock<Weak<dyn Host>>,
@@ -255,11 +256,11 @@ impl Operator {
             resolver: ArcSwapOption::new(resolver.map(Arc::new)),
             resolver_replaced: Notify::new(),
             accounts: Mutex::new(Rank::AccountRegistry, Loaded::default()),
-            lapsed: Mutex::new(Rank::Leaf, BTreeSet::new()),
+            lapsed: Mutex::new(Rank::Leaf, SortedSet::new()),
             fetches: Lane::new(RESOLVER_FETCHES_MAX),
-            retrying: Mutex::new(Rank::Leaf, BTreeSet::new()),
+            retrying: Mutex::new(Rank::Leaf, SortedSet::new()),
             changing: Arc::default(),
-            unapplied: Mutex::new(Rank::Leaf, BTreeSet::new()),
+            unapplied: Mutex::new(Rank::Leaf, SortedSet::new()),
             changed: Notify::new(),
             host: OnceLock::new(),
             requests: OnceLock::new(),
@@ -453,7 +454,7 @@ impl Operator {
         };
         self.log().info(format_args!("Using bootstrapping system account"));
         self.remember(claims, "");
-        self.tell(BTreeSet::from([name.clone()])).await;
+        self.tell(SortedSet::from([name.clone()])).await;
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 
 use super::{Known, Operator, Token};
 use crate::auth::claims::account::{self, Export, Import, JetStreamLimits, Sharing};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::config::accounts::{
     self, AccountJetStream, AccountLimits, AccountOptions, AccountTrace, ExportKind, ImportKind,
     MapDest, Mapping, ServiceLatency, ServiceResponse,
@@ -14,7 +15,7 @@ use crate::model::Rate;
 use crate::wire::subject;
 use std::borrow::Cow;
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +28,8 @@ impl Operator {
 
     /// The options of these accounts and of all that their imports lead to, sorted by name. Exports
     /// list only the holders of tokens who are among them.
-    pub(super) fn account_options(&self, names: BTreeSet<String>) -> Vec<AccountOptions> {
-        let (mut accounts, mut left) = (BTreeMap::new(), Vec::from_iter(names));
+    pub(super) fn account_options(&self, names: SortedSet<String>) -> Vec<AccountOptions> {
+        let (mut accounts, mut left) = (SortedMap::new(), Vec::from_iter(names));
         while let Some(name) = left.pop() {
             if !accounts.contains_key(&name)
                 && let Some(known) = self.known(&name).filter(|known| !known.removed)
@@ -43,7 +44,7 @@ impl Operator {
 
     /// Whether all imports in the account's claims are in effect.
     pub fn is_complete(&self, known: &Known) -> bool {
-        let names: BTreeSet<_> = known.exporters().collect();
+        let names: SortedSet<_> = known.exporters().collect();
         let exporters = names.into_iter().filter_map(|name| self.known(name));
         let exporters = exporters.filter(|exporter| !exporter.removed);
         let accounts = exporters.map(|one| (one.claims.subject.clone(), one)).collect();
@@ -67,7 +68,7 @@ impl Known {
 /// What some accounts, none of them removed, offer to each other.
 struct Sharings<'a> {
     operator: &'a Operator,
-    offers: BTreeMap<&'a str, Offer<'a>>,
+    offers: SortedMap<&'a str, Offer<'a>>,
     now_s: i64,
 }
 
@@ -81,8 +82,8 @@ struct Offer<'a> {
 }
 
 impl<'a> Sharings<'a> {
-    fn new(operator: &'a Operator, accounts: &'a BTreeMap<String, Arc<Known>>) -> Self {
-        let mut new = Self { operator, offers: BTreeMap::new(), now_s: operator.now_s() };
+    fn new(operator: &'a Operator, accounts: &'a SortedMap<String, Arc<Known>>) -> Self {
+        let mut new = Self { operator, offers: SortedMap::new(), now_s: operator.now_s() };
         for (name, exporter) in accounts {
             let exports: Vec<_> = new.exports(exporter).collect();
             let index = Covers::new(exports.iter().map(|export| &*export.subject));

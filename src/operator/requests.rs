@@ -20,6 +20,7 @@ use crate::auth::claims::{self, Account, Claims};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::broker;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
@@ -30,7 +31,6 @@ use crate::broker::{
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -114,7 +114,7 @@ pub(super) struct Requests {
     /// The prefix of reply subjects; a look-up's number follows.
     inbox: String,
     /// Look-ups that wait for an answer, by number.
-    lookups: Mutex<BTreeMap<u64, LookUp>>,
+    lookups: Mutex<SortedMap<u64, LookUp>>,
 }
 
 /// Forgets a look-up when it ends, also if the connection that caused it closes first.
@@ -148,7 +148,7 @@ impl Operator {
             dropped: AtomicUsize::new(0),
             merges: AtomicUsize::new(0),
             inbox: format!("$SYS._INBOX.{:016x}.", hub.rng().next_u64()),
-            lookups: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            lookups: Mutex::new(Rank::Leaf, SortedMap::new()),
         });
         let service: Weak<dyn Service> = Arc::<Requests>::downgrade(&requests) as _;
         let endpoint = requests.endpoint.get_or_init(|| service::endpoint(hub, service));

@@ -7,7 +7,7 @@ use crate::auth::claims::user::DATA_IGNORED;
 use crate::auth::claims::{self, Account, Claims};
 use crate::base::limits::MISSING_EXPORTERS_WAIT;
 use crate::base::long_step;
-use std::collections::BTreeSet;
+use crate::base::sorted::SortedSet;
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -66,7 +66,7 @@ impl Operator {
             None => self.verify(name, jwt)?,
         };
         let known = self.remember_latest(claims, jwt);
-        let mut changed = BTreeSet::from([name.to_owned()]);
+        let mut changed = SortedSet::from([name.to_owned()]);
         self.fetch_exporters(&known, &mut changed).await;
         self.tell(changed).await;
         Ok(known)
@@ -124,10 +124,10 @@ impl Operator {
     }
 
     /// Fetches the accounts from which `first` imports, and those from which they import.
-    async fn fetch_exporters(&self, first: &Arc<Known>, changed: &mut BTreeSet<String>) {
+    async fn fetch_exporters(&self, first: &Arc<Known>, changed: &mut SortedSet<String>) {
         let mut importers = vec![first.clone()];
         let (clock, mut missing, mut waited) =
-            (self.env().clock(), BTreeSet::new(), Duration::ZERO);
+            (self.env().clock(), SortedSet::new(), Duration::ZERO);
         while let Some(importer) = importers.pop() {
             for import in &importer.claims.body.imports {
                 if self.known(&import.account).is_some() || missing.contains(&import.account) {
@@ -166,7 +166,7 @@ impl Operator {
     }
 
     /// Applies changed accounts to the server, and also the accounts that import from them.
-    pub(super) async fn tell(&self, mut changed: BTreeSet<String>) {
+    pub(super) async fn tell(&self, mut changed: SortedSet<String>) {
         self.changed.notify_one();
         let Some(host) = self.host.get().and_then(Weak::upgrade) else { return };
         let accounts = long_step::run(|| {
@@ -203,7 +203,7 @@ impl Operator {
         });
         let before = self.accounts.lock().insert(name.to_owned(), removed);
         drop(before);
-        self.tell(BTreeSet::from([name.to_owned()])).await;
+        self.tell(SortedSet::from([name.to_owned()])).await;
     }
 
     /// Forgets an account that the configuration no longer has.
@@ -211,7 +211,7 @@ impl Operator {
         let _one_at_a_time = self.changing.lock().await;
         let before = self.accounts.lock().remove(name);
         if before.is_some() {
-            self.tell(BTreeSet::from([name.to_owned()])).await;
+            self.tell(SortedSet::from([name.to_owned()])).await;
         }
     }
 

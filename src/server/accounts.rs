@@ -2,6 +2,7 @@
 
 use super::{Server, StartError};
 use crate::base::long_step;
+use crate::base::sorted::SortedSet;
 use crate::broker::account::{GLOBAL_ACCOUNT, Mappings};
 use crate::broker::links::Linked;
 use crate::broker::{Account, AccountLimits};
@@ -11,7 +12,6 @@ use crate::config::options::Options;
 use crate::wire::subject;
 use crate::wire::transform::{Transform, TransformError};
 use hashbrown::HashMap;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Validated accounts: applying them cannot fail.
@@ -94,7 +94,7 @@ impl Server {
     pub(super) fn configure_accounts(
         &self,
         configured: &[AccountOptions],
-        only: Option<&BTreeSet<String>>,
+        only: Option<&SortedSet<String>>,
     ) {
         let (accounts, hub, log) = (&self.0.ctx.accounts, &self.0.ctx.hub, &self.0.log);
         let api = self.jetstream_api();
@@ -180,7 +180,7 @@ fn compile_mappings(options: &Options) -> Result<Vec<(String, Mappings)>, Transf
     let global = std::iter::once((GLOBAL_ACCOUNT, &options.mappings));
     let others = options.accounts.iter().map(|a| (&a.name[..], &a.mappings));
     let enabled = options.accounts.iter().filter(|account| account.jetstream.is_some());
-    let enabled: BTreeSet<_> = enabled.map(|account| &account.name[..]).collect();
+    let enabled: SortedSet<_> = enabled.map(|account| &account.name[..]).collect();
     let compile = |(name, configured): (&str, &Vec<_>)| {
         let has_jetstream = enabled.contains(name);
         Ok((name.to_owned(), account_mappings(name, configured, has_jetstream, options)?))

@@ -5,6 +5,7 @@ use crate::auth::claims;
 use crate::auth::claims::user::User;
 use crate::auth::credentials::Credentials;
 use crate::base::Mono;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::Account;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::endpoint::Owner;
@@ -16,7 +17,6 @@ use crate::jetstream::assets::Accounts;
 use crate::jetstream::meta::{Cluster, HubLink, Setting};
 use crate::jetstream::plan::peers::Peer;
 use crate::wire::subject;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -192,7 +192,7 @@ impl Server {
     /// groups while the account's hub is unreachable. Never returns.
     pub(super) async fn migrate_leaders(self, cluster: Arc<Cluster>) {
         let clock = self.0.env.clock();
-        let (mut down_since, mut observing) = (BTreeMap::<usize, Mono>::new(), BTreeSet::new());
+        let (mut down_since, mut observing) = (SortedMap::<usize, Mono>::new(), SortedSet::new());
         loop {
             clock.sleep(HUB_CHECK).await;
             let (options, now) = (self.options(), clock.now());

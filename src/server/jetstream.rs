@@ -6,6 +6,7 @@ use super::store_dir::{self, StoreDirError};
 use crate::base::container::go_memory_limit;
 use crate::base::fs::FilePool;
 use crate::base::limits::{CACHE_IDLE, OPEN_FILE_IDLE};
+use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::base::tasks::TaskScope;
 use crate::base::text::{friendly_bytes, go_duration};
 use crate::broker::Account;
@@ -18,7 +19,6 @@ use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::{Context, Identity, JetStream};
 use crate::raft::log::LogError;
 use crate::wire::info::Info;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -236,7 +236,7 @@ impl Server {
     /// that could not be applied before.
     pub(super) async fn adjust_changed_accounts(
         &self,
-        changed: &BTreeSet<String>,
+        changed: &SortedSet<String>,
     ) -> Option<ApiError> {
         let ctx = &self.0.ctx;
         self.0.unadjusted.lock().extend(changed.iter().cloned());
@@ -256,7 +256,7 @@ impl Server {
         mut accounts: Vec<(Option<AccountJetStream>, Arc<Account>)>,
     ) -> Option<ApiError> {
         // Disable accounts first, which frees their share for the others.
-        accounts.sort_by_key(|(limits, _)| limits.is_some());
+        accounts.order_by_key(|(limits, _)| limits.is_some());
         let server = self.clone();
         let (jetstream, has_limit) = (jetstream.clone(), options.jetstream.max_store >= 0);
         let memory = match options.jetstream.max_memory {
@@ -296,7 +296,7 @@ impl Server {
 
     /// The accounts with JetStream and their limits: those that are configured so, or the global account
     /// if no accounts are configured.
-    fn jetstream_accounts(&self, options: &Options) -> BTreeMap<String, AccountJetStream> {
+    fn jetstream_accounts(&self, options: &Options) -> SortedMap<String, AccountJetStream> {
         let accounts = &self.0.ctx.accounts;
         if let Some(operator) = &self.0.ctx.operator {
             let of =

@@ -56,6 +56,7 @@ use crate::auth::permissions::CheckerIds;
 use crate::base::Env;
 use crate::base::fs::DirLock;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedSet;
 use crate::base::tasks::TaskScope;
 use crate::config::options::Options;
 use crate::conn::Context;
@@ -64,7 +65,6 @@ use crate::logging::Logger;
 use crate::monitor::Monitor;
 use crate::system::System;
 use arc_swap::ArcSwapOption;
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
@@ -101,7 +101,7 @@ pub(crate) struct Inner {
     /// JetStream, while it is on.
     pub(crate) jetstream: Arc<ArcSwapOption<JetStream>>,
     /// The accounts whose latest limits JetStream has not taken yet, as it was off or had no room.
-    pub(crate) unadjusted: Mutex<BTreeSet<String>>,
+    pub(crate) unadjusted: Mutex<SortedSet<String>>,
     /// The lock of the store directory, while JetStream is on.
     pub(crate) store_lock: Mutex<Option<DirLock>>,
     /// The system account's services, if the server has a system account.

@@ -4,11 +4,11 @@ use super::accounts::account_mappings;
 use super::{Inner, Server, StartError, store_dir};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::long_step;
+use crate::base::sorted::SortedSet;
 use crate::config::accounts::AccountOptions;
 use crate::config::options::Options;
 use crate::model::Time;
 use crate::operator::Host;
-use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -75,7 +75,7 @@ impl Server {
         }
     }
 
-    async fn take_accounts(&self, accounts: Vec<AccountOptions>, changed: &BTreeSet<String>) {
+    async fn take_accounts(&self, accounts: Vec<AccountOptions>, changed: &SortedSet<String>) {
         let ctx = &self.0.ctx;
         long_step::run(move || self.apply_claims(&accounts, changed));
         if let Some(refusal) = self.adjust_changed_accounts(changed).await {
@@ -92,7 +92,7 @@ impl Server {
 
     /// Applies the mappings, limits, exports and imports of the `changed` ones among `accounts`,
     /// which are sorted by name.
-    fn apply_claims(&self, accounts: &[AccountOptions], changed: &BTreeSet<String>) {
+    fn apply_claims(&self, accounts: &[AccountOptions], changed: &SortedSet<String>) {
         let (ctx, log, options) = (&self.0.ctx, &self.0.log, self.options());
         for name in changed {
             let found = accounts.binary_search_by(|account| account.name.cmp(name));
@@ -121,7 +121,7 @@ impl Host for Inner {
     fn accounts_changed(
         self: Arc<Self>,
         accounts: Vec<AccountOptions>,
-        changed: BTreeSet<String>,
+        changed: SortedSet<String>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(async move { Server(self).take_accounts(accounts, &changed).await })
     }

@@ -3,12 +3,12 @@
 //! `writeSourcesState`.
 
 use crate::base::codec::{Cursor, put_bytes, put_uvarint};
+use crate::base::sorted::SortedMap;
 use crate::ds::state_file::{self, DecodeError};
-use std::collections::BTreeMap;
 
 /// The state of each source, by the name that distinguishes it from the stream's other sources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sources(pub BTreeMap<Vec<u8>, SourceState>);
+pub struct Sources(pub SortedMap<Vec<u8>, SourceState>);
 
 /// How far a source was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

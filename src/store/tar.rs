@@ -8,7 +8,7 @@
 //! at the end: two headers of zeros
 //! ```
 
-use std::collections::BTreeMap;
+use crate::base::sorted::SortedMap;
 use std::io::{self, ErrorKind, Read};
 
 const BLOCK: u64 = 512;
@@ -65,7 +65,7 @@ impl<R: Read> Reader<R> {
     ///
     /// If the next entry is not a regular file, or the archive is damaged or truncated.
     pub fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
-        let (mut extended, mut extended_len) = (BTreeMap::new(), 0);
+        let (mut extended, mut extended_len) = (SortedMap::new(), 0);
         loop {
             self.skip()?;
             let mut header = [0; BLOCK as usize];
@@ -163,8 +163,8 @@ fn octal(field: &[u8]) -> Option<u64> {
 
 /// Parses the records of an extended header: `<length> <key>=<value>\n`, where the length is that
 /// of the whole record.
-fn parse_extended(mut records: &[u8]) -> Option<BTreeMap<String, String>> {
-    let mut found = BTreeMap::new();
+fn parse_extended(mut records: &[u8]) -> Option<SortedMap<String, String>> {
+    let mut found = SortedMap::new();
     while !records.is_empty() {
         let space = records.iter().position(|byte| *byte == b' ')?;
         let len: usize = std::str::from_utf8(&records[..space]).ok()?.parse().ok()?;

@@ -3,17 +3,18 @@
 use super::System;
 use super::parameters::Parameters;
 use crate::broker::CloseReason;
-use std::fmt;
 use std::pin::Pin;
 
 /// Completes when the reload does. After an error, the running configuration stays.
 pub type Reloaded = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// Server operations that system requests can trigger.
-pub trait Control: Send + Sync + fmt::Debug {
+pub trait Control: Send + Sync {
     /// Reads the configuration again.
     fn reload(&self) -> Reloaded;
 }
+
+crate::base::debug_by_name!(Control);
 
 impl System {
     /// Disconnects the client or leaf node with the id in `said`.

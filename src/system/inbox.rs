@@ -4,9 +4,9 @@ use super::System;
 use super::message::{Body, Message};
 use super::requests::Request;
 use crate::base::limits::FORWARDED_PER_ACCOUNT;
+use crate::base::sorted::SortedMap;
 use crate::model::short_hash;
 use crate::wire::subject;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -20,9 +20,9 @@ pub(super) const INBOX: &str = "$SYS._INBOX.";
 /// Requests to other servers that wait for answers.
 #[derive(Debug, Default)]
 pub(super) struct Asking {
-    by_reply: BTreeMap<String, mpsc::UnboundedSender<Vec<u8>>>,
+    by_reply: SortedMap<String, mpsc::UnboundedSender<Vec<u8>>>,
     /// How many each account has, by its name.
-    counts: BTreeMap<String, usize>,
+    counts: SortedMap<String, usize>,
 }
 
 /// The answers to one request. Those that come after it is dropped are ignored.

@@ -33,6 +33,7 @@ pub use control::{Control, Reloaded};
 
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::turns::Turns;
 use crate::broker::{Account, Endpoint, Service, Subscription, service};
 use crate::conn::{Context, Observer};
@@ -40,8 +41,6 @@ use crate::monitor::links::SYSTEM_SERVICES;
 use crate::monitor::{Monitor, QueueLength, SystemQueues};
 use message::Message;
 use queues::Queues;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
@@ -62,9 +61,9 @@ pub struct System {
     sequence: AtomicU64,
     queues: Queues,
     /// The subscriptions in each served account, by the account's id.
-    served: Mutex<BTreeMap<u32, Vec<Arc<Subscription>>>>,
+    served: Mutex<SortedMap<u32, Vec<Arc<Subscription>>>>,
     /// When each other server was last heard from, by id.
-    heard: Mutex<BTreeMap<String, Mono>>,
+    heard: Mutex<SortedMap<String, Mono>>,
     /// Notified when a server is heard for the first time.
     newcomer: Notify,
     asking: Mutex<inbox::Asking>,
@@ -92,8 +91,8 @@ impl System {
             outbox_emptied: Arc::default(),
             sequence: AtomicU64::new(0),
             queues: Queues::default(),
-            served: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
-            heard: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
+            served: Mutex::new(Rank::AccountRegistry, SortedMap::new()),
+            heard: Mutex::new(Rank::AccountRegistry, SortedMap::new()),
             newcomer: Notify::new(),
             asking: Mutex::new(Rank::Leaf, inbox::Asking::default()),
             ended: AtomicBool::new(false),
@@ -134,8 +133,8 @@ impl System {
             subs.push(Arc::new(if is_shared { sub } else { sub.internal() }));
         }
         match self.served.lock().entry(account.id) {
-            Entry::Occupied(_) => return false,
-            Entry::Vacant(entry) => entry.insert(subs.clone()),
+            entry if entry.is_vacant() => entry.or_insert(subs.clone()),
+            _ => return false,
         };
         for sub in subs {
             account.sublist.insert(sub).expect("a valid subject");

@@ -7,6 +7,7 @@ use super::system::system_roots;
 use super::tickets::JudgedTickets;
 use super::verify::{Purpose, Trust};
 use super::{TlsOptions, client_staple, pem};
+use crate::base::sorted::Sort as _;
 use crate::base::{Clock, Env};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -333,7 +334,7 @@ fn provider(opts: &TlsOptions) -> Result<CryptoProvider, TlsError> {
     }
     // Cheapest first, assuming AES hardware. Clients without it list ChaCha20 first, and
     // `session.rs` then follows their order.
-    provider.cipher_suites.sort_by_key(|suite| {
+    provider.cipher_suites.order_by_key(|suite| {
         let name = cipher_name(suite.suite());
         ["_AES_128_", "_AES_256_"].iter().position(|kind| name.contains(kind)).unwrap_or(2)
     });

@@ -1,5 +1,6 @@
 //! Go's names of cipher suites, curves and versions, which configurations and /connz use.
 
+use crate::base::sorted::Sort as _;
 use rustls::crypto::{SupportedKxGroup, aws_lc_rs};
 use rustls::{CipherSuite, ProtocolVersion, SupportedCipherSuite};
 
@@ -96,7 +97,7 @@ pub fn insecure_suite(name: &str) -> Option<bool> {
 /// The names of all curves that a configuration may list, sorted.
 pub fn curve_names() -> impl Iterator<Item = &'static str> {
     let mut names = curves().map(|curve| curve.name);
-    names.sort_unstable();
+    names.order();
     names.into_iter()
 }
 

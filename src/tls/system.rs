@@ -2,8 +2,8 @@
 
 use super::pem::parse_roots;
 use crate::base::Env;
+use crate::base::sorted::SortedSet;
 use rustls::pki_types::CertificateDer;
-use std::collections::BTreeSet;
 use std::path::Path;
 
 /// CA bundles; the first existing one is used. `SSL_CERT_FILE` overrides the list.
@@ -30,7 +30,7 @@ pub(super) fn system_roots(env: &Env) -> Vec<CertificateDer<'static>> {
     let folders = named("SSL_CERT_DIR").unwrap_or_else(|| FOLDERS.to_owned());
     let files = folders.split(':').filter_map(|folder| env.fs().read_dir(Path::new(folder)).ok());
     let singles = files.flatten().filter_map(|path| read(&path));
-    let mut known = BTreeSet::new();
+    let mut known = SortedSet::new();
     let roots = bundle.into_iter().chain(singles).flat_map(parse_roots);
     roots.filter(|root| known.insert(root.to_vec())).collect()
 }

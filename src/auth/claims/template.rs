@@ -7,8 +7,8 @@ use super::user::{Limits, Subjects, User};
 use super::{Account, Claims};
 use crate::base::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_SUBJECTS_MAX};
 use crate::base::long_step;
+use crate::base::sorted::SortedMap;
 use crate::wire::subject::is_valid_subject;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Why permissions cannot be made from a template.
@@ -114,7 +114,7 @@ impl<'a> Values<'a> {
     ) -> Result<Vec<String>, TemplateError> {
         let functions = functions(entry);
         // The values of each function, and the number of choices up to and with it.
-        let mut known = BTreeMap::new();
+        let mut known = SortedMap::new();
         let (mut choices, mut counted) = (1_usize, 1_usize);
         for function in functions.iter().map(|at| &entry[at.clone()]) {
             let values = self.values(entry, function, all_needed, left)?;

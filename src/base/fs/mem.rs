@@ -2,7 +2,7 @@
 
 use super::{File, Fs, Metadata, OpenMode};
 use crate::base::lock::{Mutex, Rank};
-use std::collections::BTreeMap;
+use crate::base::sorted::SortedMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,11 +17,11 @@ enum Node {
 
 /// A file system in memory. Clones share the same files.
 #[derive(Clone, Debug)]
-pub struct MemFs(Arc<Mutex<BTreeMap<PathBuf, Node>>>);
+pub struct MemFs(Arc<Mutex<SortedMap<PathBuf, Node>>>);
 
 impl Default for MemFs {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Rank::Disk, BTreeMap::new())))
+        Self(Arc::new(Mutex::new(Rank::Disk, SortedMap::new())))
     }
 }
 

@@ -19,7 +19,6 @@ pub use pipes::PipesKept;
 pub use pool::FilePool;
 
 use rustix::io::Errno;
-use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -66,7 +65,7 @@ pub enum Sharing {
 }
 
 /// An open file.
-pub trait File: Send + Sync + Debug {
+pub trait File: Send + Sync {
     /// Reads at `offset`; fewer bytes than asked for means end of file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all of `buf` at `offset`.
@@ -93,8 +92,10 @@ pub trait File: Send + Sync + Debug {
     }
 }
 
+crate::base::debug_by_name!(File);
+
 /// A file system.
-pub trait Fs: Send + Sync + Debug {
+pub trait Fs: Send + Sync {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>>;
     /// Reads a path's metadata.
@@ -206,6 +207,8 @@ pub trait Fs: Send + Sync + Debug {
         self.sync_dir(path.parent().unwrap_or(Path::new("/")))
     }
 }
+
+crate::base::debug_by_name!(Fs);
 
 /// Copies a file, or a directory with all that is in it, without a sync.
 pub fn copy_tree(source: &dyn Fs, from: &Path, target: &dyn Fs, to: &Path) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! The machine's file system.
 
 use super::{File, Fs, Metadata, OpenMode, Sharing};
+use crate::base::sorted::Sort as _;
 use crate::base::{host, long_step};
 use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -180,7 +181,7 @@ impl Fs for OsFs {
         let mut names = std::fs::read_dir(path)?
             .map(|e| e.map(|e| e.path()))
             .collect::<io::Result<Vec<_>>>()?;
-        names.sort();
+        names.order();
         Ok(names)
     }
 

@@ -7,19 +7,19 @@
 
 use super::{DirLock, File, Fs, Metadata, OpenMode, OsFs, READ_FIRST, Sharing};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use rustix::fs::{OFlags, fcntl_setfl};
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// [`OsFs`] that keeps the content of pipes and devices.
 #[derive(Debug)]
-pub struct PipesKept(Mutex<BTreeMap<PathBuf, Vec<u8>>>);
+pub struct PipesKept(Mutex<SortedMap<PathBuf, Vec<u8>>>);
 
 impl Default for PipesKept {
     fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, BTreeMap::new()))
+        Self(Mutex::new(Rank::Leaf, SortedMap::new()))
     }
 }
 

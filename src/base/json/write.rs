@@ -2,7 +2,7 @@
 
 use crate::base::long_step::{self, CODED_BYTES_PER_UNIT};
 use serde::Serialize;
-use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
+use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
 use std::io::{self, Write};
 
 /// The meaning of U+FFFD in a string.
@@ -14,40 +14,54 @@ pub enum Replacement {
     InvalidBytes,
 }
 
-/// Writes `value` on one line, leaving U+FFFD unescaped.
-pub fn compact(value: &impl Serialize) -> Vec<u8> {
-    encode(value, CompactFormatter, Replacement::Itself)
+/// Where a document has white space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// Nowhere.
+    Compact,
+    /// A line for each member, indented by two spaces.
+    Indented,
 }
 
-/// Writes `value` with one of serde's layouts.
-pub fn encode(value: &impl Serialize, layout: impl Formatter, fffd: Replacement) -> Vec<u8> {
-    let mut out = Vec::with_capacity(2048);
-    write(value, layout, fffd, &mut out).expect("plain fields always serialize, and into memory");
-    long_step::count(out.len() / CODED_BYTES_PER_UNIT);
-    out
+/// Writes `value` on one line, leaving U+FFFD unescaped.
+pub fn compact(value: &impl Serialize) -> Vec<u8> {
+    encode(value, Layout::Compact, Replacement::Itself)
+}
+
+/// Writes `value` in a layout.
+pub fn encode(value: &impl Serialize, layout: Layout, fffd: Replacement) -> Vec<u8> {
+    encode_within(value, layout, fffd, usize::MAX).expect("plain fields always serialize")
 }
 
 /// Like [`encode`], but gives up once the text would exceed `max` bytes.
 pub fn encode_within(
     value: &impl Serialize,
-    layout: impl Formatter,
+    layout: Layout,
     fffd: Replacement,
     max: usize,
 ) -> Option<Vec<u8>> {
-    let mut out = Bounded { text: Vec::with_capacity(2048), max };
-    let written = write(value, layout, fffd, &mut out);
-    long_step::count(out.text.len() / CODED_BYTES_PER_UNIT);
-    written.ok().map(|()| out.text)
+    write(&|to| value.serialize(to), layout, fffd, max)
 }
 
+/// One type for all layouts and limits, since each document is compiled for each type of serializer.
+type Serializer = serde_json::Serializer<Bounded, Escaping>;
+
 fn write(
-    value: &impl Serialize,
-    layout: impl Formatter,
+    value: &dyn Fn(&mut Serializer) -> serde_json::Result<()>,
+    layout: Layout,
     fffd: Replacement,
-    out: impl Write,
-) -> serde_json::Result<()> {
-    let layout = Escaping { layout, escape_fffd: fffd == Replacement::InvalidBytes };
-    value.serialize(&mut serde_json::Serializer::with_formatter(out, layout))
+    max: usize,
+) -> Option<Vec<u8>> {
+    let escaping = Escaping {
+        indented: (layout == Layout::Indented).then(|| PrettyFormatter::with_indent(b"  ")),
+        escape_fffd: fffd == Replacement::InvalidBytes,
+    };
+    let out = Bounded { text: Vec::with_capacity(2048), max };
+    let mut to = Serializer::with_formatter(out, escaping);
+    let written = value(&mut to);
+    let text = to.into_inner().text;
+    long_step::count(text.len() / CODED_BYTES_PER_UNIT);
+    written.ok().map(|()| text)
 }
 
 /// A text that takes at most `max` bytes.
@@ -76,24 +90,28 @@ impl Write for Bounded {
 }
 
 /// A layout that makes strings safe inside HTML, like Go's.
-struct Escaping<F> {
-    layout: F,
+struct Escaping {
+    indented: Option<PrettyFormatter<'static>>,
     escape_fffd: bool,
 }
 
 macro_rules! as_the_layout_does {
     ($($name:ident($($arg:ident: $type:ty),*);)*) => {
-        $(fn $name<W: ?Sized + Write>(
+        $(#[inline(never)]
+        fn $name<W: ?Sized + Write>(
             &mut self,
             writer: &mut W
             $(, $arg: $type)*
         ) -> io::Result<()> {
-            self.layout.$name(writer $(, $arg)*)
+            match &mut self.indented {
+                Some(indented) => indented.$name(writer $(, $arg)*),
+                None => CompactFormatter.$name(writer $(, $arg)*),
+            }
         })*
     };
 }
 
-impl<F: Formatter> Formatter for Escaping<F> {
+impl Formatter for Escaping {
     as_the_layout_does! {
         begin_array();
         end_array();
@@ -102,10 +120,8 @@ impl<F: Formatter> Formatter for Escaping<F> {
         begin_object();
         end_object();
         begin_object_key(first: bool);
-        end_object_key();
         begin_object_value();
         end_object_value();
-        write_char_escape(escape: CharEscape);
     }
 
     fn write_string_fragment<W: ?Sized + Write>(
@@ -154,7 +170,7 @@ mod tests {
             "\"a.\\u003e\\u0026\\u003c\\u2028\\u2029\u{fffd}\\\"\\\\\\n\\b\\u0001\u{7f}\u{e9}\"";
         assert_eq!(String::from_utf8(compact(&text)).unwrap(), exact);
         assert_eq!(compact(&"\u{20ac}\u{2027}\u{feff}"), "\"\u{20ac}\u{2027}\u{feff}\"".as_bytes());
-        let lossy = encode(&text, CompactFormatter, Replacement::InvalidBytes);
+        let lossy = encode(&text, Layout::Compact, Replacement::InvalidBytes);
         assert_eq!(String::from_utf8(lossy).unwrap(), exact.replace('\u{fffd}', "\\ufffd"));
     }
 }

@@ -2,7 +2,8 @@
 //! randomness.
 
 use crate::base::lock::{Mutex, Rank};
-use std::collections::{BTreeMap, VecDeque};
+use crate::base::sorted::SortedMap;
+use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ pub struct MemNet(Arc<Mutex<Ports>>);
 
 #[derive(Debug)]
 struct Ports {
-    listeners: BTreeMap<u16, Arc<Mutex<Backlog>>>,
+    listeners: SortedMap<u16, Arc<Mutex<Backlog>>>,
     next_port: u16,
 }
 
@@ -32,7 +33,7 @@ struct Backlog {
 
 impl Default for MemNet {
     fn default() -> Self {
-        let ports = Ports { listeners: BTreeMap::new(), next_port: FIRST_EPHEMERAL };
+        let ports = Ports { listeners: SortedMap::new(), next_port: FIRST_EPHEMERAL };
         Self(Arc::new(Mutex::new(Rank::Logger, ports)))
     }
 }

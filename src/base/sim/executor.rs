@@ -5,9 +5,9 @@
 
 use super::time::Alarm;
 use super::{Process, World};
+use crate::base::sorted::SortedMap;
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ impl Wake for TaskWaker {
 
 struct Executor {
     world: World,
-    tasks: BTreeMap<u64, Task>,
+    tasks: SortedMap<u64, Task>,
     ready: Vec<u64>,
     woken: Arc<Mutex<Vec<u64>>>,
     last_id: u64,
@@ -165,7 +165,7 @@ impl Executor {
 
     /// Drops the tasks of dead processes, and lets those of resumed ones run.
     fn review(&mut self) {
-        let dead: Vec<_> = self.tasks.extract_if(.., |_, task| !task.process.is_alive()).collect();
+        let dead = self.tasks.remove_if(&mut |_, task| !task.process.is_alive());
         dead.into_iter().for_each(|(_, task)| discard(task));
         for (id, task) in &mut self.tasks {
             if task.state == State::Parked && !task.process.is_paused() {

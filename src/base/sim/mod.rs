@@ -28,8 +28,8 @@ pub use record::{LogLine, Summary};
 pub use socket::{SimListener, SimStream};
 
 use super::Rng;
+use crate::base::sorted::SortedMap;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -90,7 +90,7 @@ struct Shared {
     net: Mutex<net::Network>,
     record: Mutex<record::Record>,
     /// For each point of `buggify`, one of how many calls take the rare path; 0 means none.
-    points: Mutex<BTreeMap<&'static str, u64>>,
+    points: Mutex<SortedMap<&'static str, u64>>,
 }
 
 fn nanos(duration: Duration) -> u64 {

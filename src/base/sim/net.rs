@@ -4,7 +4,8 @@
 use super::time::Alarm;
 use super::{Death, Host, Settings, World, host};
 use crate::base::Rng;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::base::sorted::{SortedMap, SortedSet};
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::task::{Poll, Waker};
@@ -61,11 +62,11 @@ pub(super) struct Network {
     settings: Settings,
     rng: Rng,
     names: Vec<String>,
-    unpowered: BTreeSet<usize>,
+    unpowered: SortedSet<usize>,
     /// From which host nothing reaches which.
-    cuts: BTreeSet<(usize, usize)>,
-    pub(super) listeners: BTreeMap<(usize, u16), Backlog>,
-    ends: BTreeMap<EndId, End>,
+    cuts: SortedSet<(usize, usize)>,
+    pub(super) listeners: SortedMap<(usize, u16), Backlog>,
+    ends: SortedMap<EndId, End>,
     ends_made: u64,
     last_port: u16,
 }

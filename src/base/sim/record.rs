@@ -1,7 +1,7 @@
 //! What a run leaves behind: a hash of all its events, its log, and counts of what it reached.
 
 use super::{Host, World};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::base::sorted::{SortedMap, SortedSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,9 +31,9 @@ pub struct Summary {
     /// How many events that were.
     pub events: u64,
     /// How often each point of `buggify`, and each name given to [`World::count`], was reached.
-    pub counts: BTreeMap<&'static str, u64>,
+    pub counts: SortedMap<&'static str, u64>,
     /// The files and folders that were synced by a task that reads a connection.
-    pub synced_on_connections: BTreeSet<PathBuf>,
+    pub synced_on_connections: SortedSet<PathBuf>,
 }
 
 #[derive(Debug, Default)]

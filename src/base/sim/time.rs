@@ -2,7 +2,7 @@
 
 use super::net::EndId;
 use super::{World, nanos};
-use std::collections::BTreeMap;
+use crate::base::sorted::SortedMap;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -19,7 +19,7 @@ type Key = (u64, u64);
 
 #[derive(Default)]
 pub(super) struct Alarms {
-    queue: BTreeMap<Key, Alarm>,
+    queue: SortedMap<Key, Alarm>,
     added: u64,
 }
 
@@ -36,7 +36,7 @@ impl Alarms {
     }
 
     fn pop_due(&mut self, now: u64) -> Option<Alarm> {
-        self.queue.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
+        self.queue.pop_first_if(|key| key.0 <= now).map(|(_, alarm)| alarm)
     }
 }
 

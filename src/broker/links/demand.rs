@@ -4,10 +4,10 @@
 //! subjects that are too long or too many are replaced by wider ones.
 
 use crate::base::lock::{Mutex, Rank, RwLock};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::ds::generic_sublist::GenericSublist;
 use crate::wire::subject::{SEPARATOR, subset_match, tokens};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -56,7 +56,7 @@ pub(super) struct ImportDemand {
 #[derive(Debug, Default)]
 struct Subjects {
     /// Each with the addresses of its subscriptions.
-    listed: BTreeMap<Vec<u8>, BTreeSet<usize>>,
+    listed: SortedMap<Vec<u8>, SortedSet<usize>>,
     /// Covers all other subscriptions, and only ever widens.
     unlisted: Option<Vec<u8>>,
 }

@@ -8,16 +8,16 @@ use super::remote_latency::{self, ResponderPart, Waiter};
 use crate::base::Mono;
 use crate::base::duration::GoDuration;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::config::accounts::ServiceLatency;
 use crate::model::{ClientInfo, Time};
 use crate::wire::headers;
 use serde::Serialize;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-type Headers = BTreeMap<String, Vec<String>>;
+type Headers = SortedMap<String, Vec<String>>;
 
 /// A request sampled for latency tracking.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ pub(super) struct Metric {
     requestor: Option<ClientInfo>,
     #[serde(skip_serializing_if = "Option::is_none")]
     responder: Option<Value>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
     header: Headers,
     start: Time,
     service: GoDuration,

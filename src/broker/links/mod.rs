@@ -33,13 +33,13 @@ pub(super) use streams::{Exporters, Importer};
 
 use super::account::Account;
 use super::hub::Hub;
+use crate::base::sorted::SortedMap;
 use crate::config::accounts::{Export, ExportKind, Import, ImportKind};
 use crate::config::accounts::{Exports, ServiceLatency, ServiceResponse};
 use crate::wire::transform::TransformError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use by_subject::BySubject;
 use relay::Relay;
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -154,7 +154,7 @@ impl Account {
         imports: &[Linked<'_>],
     ) -> Result<(), TransformError> {
         let (mut streams, mut services) = (Vec::new(), Vec::new());
-        let mut streamed = BTreeMap::<u32, Vec<String>>::new();
+        let mut streamed = SortedMap::<u32, Vec<String>>::new();
         let budget = Arc::new(shadows::Budget::new(self));
         for Linked { import, exporter } in imports {
             if let ImportKind::Stream { .. } = import.kind {

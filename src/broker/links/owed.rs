@@ -11,13 +11,13 @@ use crate::base::limits::{
 };
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
+use crate::base::sorted::SortedSet;
 use crate::base::{Mono, Rng};
 use crate::config::accounts::ServiceResponse;
 use crate::wire::subject;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -91,7 +91,7 @@ struct State {
     /// The sum of [`Owed::bytes`].
     bytes: usize,
     /// Index by the requester and its reply subject, used when a requester unsubscribes.
-    by_reply: BTreeSet<(usize, Reply, Token)>,
+    by_reply: SortedSet<(usize, Reply, Token)>,
     /// Tokens that are not in `by_reply` yet. Most are answered before anybody unsubscribes.
     unindexed: Vec<Token>,
     /// When the timer next looks for overdue answers; `None` if no timer runs.

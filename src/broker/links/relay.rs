@@ -21,6 +21,7 @@ use super::request_info::RequestInfo;
 use super::{ExportId, ImportId, Passed, Terms};
 use crate::base::limits::WAITING_REPORTS_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::base::tally::Tally;
 use crate::base::{Mono, json};
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
@@ -31,7 +32,7 @@ use arc_swap::ArcSwap;
 use hashbrown::HashMap;
 use responders::reaches;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
@@ -204,13 +205,13 @@ impl Relay {
     pub(super) fn set_imports(&self, imports: Vec<ServiceImport>) {
         let Some(account) = self.account.upgrade() else { return };
         let mut exporters: Vec<_> = imports.iter().map(|import| import.exporter.clone()).collect();
-        exporters.sort_by_key(|exporter| exporter.upgrade().map(|account| account.id));
+        exporters.order_by_key(|exporter| exporter.upgrade().map(|account| account.id));
         exporters.dedup_by(|one, other| Weak::ptr_eq(one, other));
         self.exporters.store(Arc::new(exporters));
         let subs = self.endpoint.subs();
-        let mut before = BTreeMap::<&[u8], VecDeque<_>>::new();
+        let mut before = SortedMap::<&[u8], VecDeque<_>>::new();
         let mut numbered: Vec<_> = subs.iter().filter_map(|sub| Some((id(sub)?, sub))).collect();
-        numbered.sort_unstable_by_key(|(id, _)| *id);
+        numbered.order_by_key(|(id, _)| *id);
         for (id, sub) in numbered {
             before.entry(sub.subject()).or_default().push_back((id, sub));
         }

@@ -16,7 +16,6 @@ use crate::wire::subject::split_return_path;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::fmt;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -27,10 +26,12 @@ const MEASURED: &str = ".T";
 pub const LATENCY_SUBJECT: &str = "$SYS.LATENCY.M2";
 
 /// Publishes in the system account.
-pub trait SystemPublisher: Send + Sync + fmt::Debug {
+pub trait SystemPublisher: Send + Sync {
     /// Publishes a message within the limits of the account that causes it.
     fn publish_for(&self, account: &str, subject: &str, payload: Vec<u8>);
 }
+
+crate::base::debug_by_name!(SystemPublisher);
 
 /// The measurement that the responder's server sends. Go: `remoteLatency`.
 #[derive(Debug, Serialize, Deserialize)]

@@ -9,11 +9,11 @@ use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
 use super::super::service::{Arrival, Sender};
 use crate::base::limits::REQUEST_INFO_MAX;
+use crate::base::sorted::SortedMap;
 use crate::base::{json, long_step};
 use crate::model::ClientInfo;
 use crate::wire::headers::{self, REQUEST_INFO};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 /// The field for [`relayed_from`]; upstream's servers lack it.
 const VIA: &str = "via";
@@ -121,7 +121,7 @@ impl Hub {
     /// is known by its configured `addresses`, since it can say anything about itself.
     pub fn note_name_at_hub(&self, own: &str, addresses: &[String], theirs: &str) {
         self.names_at_hubs.rcu(|names| {
-            let mut names = BTreeMap::clone(names);
+            let mut names = SortedMap::clone(names);
             let by_hub = names.entry(own.to_owned()).or_default();
             match own == theirs {
                 true => by_hub.remove(addresses),

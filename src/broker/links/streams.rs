@@ -17,11 +17,11 @@ use super::relay::Relay;
 use super::shadows::{Budget, Shadows};
 use super::{ImportId, Links, request_info};
 use crate::base::long_step;
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::ds::overlap::Relation;
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -243,7 +243,7 @@ pub(super) fn replace(
     }
     let [before, now] =
         [&before, &now].map(|all| all.as_ref().map_or(&[][..], |all| all.streams.all()));
-    let mut concerned = BTreeMap::new();
+    let mut concerned = SortedMap::new();
     for (streams, are_new) in [(before, false), (now, true)] {
         for StreamImport { exporter, importer } in streams {
             let Some(exporter) = exporter.upgrade() else { continue };
@@ -280,7 +280,7 @@ fn replace_importer(exporter: &Account, account: &Arc<Account>, new: &[&Importer
                 && !std::ptr::eq(other.account.as_ptr(), Arc::as_ptr(account))
         });
         let mut all: Vec<_> = others.chain(new.iter().copied()).cloned().collect();
-        all.sort_by_key(|one| one.demand.number);
+        all.order_by_key(|one| one.demand.number);
         (!all.is_empty()).then(|| Arc::new(BySubject::new(all, |one| &one.subjects.there)))
     });
     exporter.sublist.invalidate();

@@ -2,9 +2,9 @@
 
 use super::Collect;
 use crate::base::long_step;
+use crate::base::sorted::SortedMap;
 use crate::broker::sub::Subscription;
 use crate::ds::is_oversized;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Looking at this many subscriptions is one unit of [`long_step::count`].
@@ -27,7 +27,7 @@ pub(super) struct Many {
     plain: Vec<Arc<Subscription>>,
     groups: Vec<Vec<Arc<Subscription>>>,
     /// The index of each group; empty until there are many.
-    by_name: BTreeMap<Box<[u8]>, usize>,
+    by_name: SortedMap<Box<[u8]>, usize>,
 }
 
 impl Entry {

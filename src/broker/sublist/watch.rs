@@ -1,19 +1,21 @@
 //! Watches on whether literal subjects have subscribers.
 
 use crate::base::long_step;
+use crate::base::sorted::Sort as _;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
-use std::fmt;
 use std::sync::Weak;
 
 /// One who wants to know when a subject gets its first subscriber or loses its last one.
-pub trait Watcher: Send + Sync + fmt::Debug {
+pub trait Watcher: Send + Sync {
     /// Called under the sublist's lock, before the change is visible to others.
     fn changed(&self);
 
     /// Called without a lock, after an import of the subject has come or gone.
     fn importers_changed(&self) {}
 }
+
+crate::base::debug_by_name!(Watcher);
 
 /// The watches of a sublist. Most have none.
 #[derive(Debug, Default)]
@@ -78,7 +80,7 @@ impl Watches {
     /// The watchers of the subjects that are `concerned`, by subject.
     pub(super) fn watchers(&self, concerned: impl Fn(&[u8]) -> bool) -> Vec<Weak<dyn Watcher>> {
         let mut found: Vec<_> = self.0.iter().filter(|(key, _)| concerned(key.subject())).collect();
-        found.sort_unstable_by(|(one, _), (other, _)| one.0.cmp(&other.0));
+        found.order_by(|(one, _), (other, _)| one.0.cmp(&other.0));
         found.into_iter().flat_map(|(_, watch)| watch.watchers.iter().cloned()).collect()
     }
 

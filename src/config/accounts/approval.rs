@@ -4,11 +4,11 @@
 use super::{
     AccountOptions, Export, ExportKind, Import, ImportKind, ImportedSubjects, ServiceResponse,
 };
+use crate::base::sorted::SortedSet;
 use crate::ds::covers::Covers;
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
 use hashbrown::{HashMap, HashSet};
-use std::collections::BTreeSet;
 
 /// Why an account may not import something. The texts are upstream's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -196,10 +196,10 @@ impl<'a> Approvals<'a> {
                 let kind = if is_stream { "stream" } else { "service" };
                 ImportError::Transform { kind, from, to, source }
             })?;
-        let mut visited = BTreeSet::from([importer]);
+        let mut visited = SortedSet::from([importer]);
         self.follow(&import.account, &here, is_stream, &mut visited)?;
         if is_stream {
-            self.follow(&import.account, &there, true, &mut BTreeSet::from([importer]))?;
+            self.follow(&import.account, &there, true, &mut SortedSet::from([importer]))?;
             if !self.streams.insert([importer, &import.account, &import.subject]) {
                 return Err(ImportError::Duplicate);
             }
@@ -220,7 +220,7 @@ impl<'a> Approvals<'a> {
         account: &str,
         subject: &str,
         is_stream: bool,
-        visited: &mut BTreeSet<&'a str>,
+        visited: &mut SortedSet<&'a str>,
     ) -> Result<(), ImportError> {
         if visited.len() >= DEPTH_MAX {
             return Err(ImportError::TooDeep);

@@ -2,16 +2,16 @@
 //! allows each import.
 
 use super::{AccountOptions, Approvals, Export, ExportKind, Import, ImportKind, ServiceResponse};
+use crate::base::sorted::SortedSet;
 use crate::config::go::quote;
 use crate::config::options::Options;
 use crate::config::read::{Cx, Item};
 use crate::wire::subject;
-use std::collections::BTreeSet;
 
 /// Checks the links of all accounts. Like upstream, reports errors at the position of the block.
 pub(super) fn check(item: Item<'_>, options: &Options, cx: &mut Cx<'_>) {
     let global = !options.mappings.is_empty();
-    let names: BTreeSet<_> = options.accounts.iter().map(|account| &account.name[..]).collect();
+    let names: SortedSet<_> = options.accounts.iter().map(|account| &account.name[..]).collect();
     let known = |name: &str| global && name == "$G" || names.contains(name);
     let accounts = || options.accounts.iter();
     let mut report = |message: Option<String>| {

@@ -1,13 +1,13 @@
 //! Subject mappings. Go: parseAccountMappings, Account.AddWeightedMappings.
 
 use super::{MapDest, Mapping};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::conf::ValueKind;
 use crate::config::go::{Plain, parse_int, quote};
 use crate::config::read::{ConfigError, Cx, Item, entries};
 use crate::config::schema;
 use crate::wire::subject;
 use crate::wire::transform::{Transform, validate_mapping};
-use std::collections::{BTreeMap, BTreeSet};
 
 impl Mapping {
     /// Checks a mapping from an account's claims, as [`parse`] does those of the configuration.
@@ -19,7 +19,7 @@ impl Mapping {
         if !subject::is_valid_subject(self.source.as_bytes()) {
             return Err(format!("mapping {source}: invalid subject"));
         }
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         for MapDest { subject, cluster, .. } in &self.dests {
             if !seen.insert((subject, cluster)) {
                 return Err(format!("mapping {source}: duplicate entry for {}", quote(subject)));
@@ -116,8 +116,8 @@ fn weight(item: Item<'_>) -> Result<u8, ConfigError> {
 
 /// Rejects duplicate or invalid destinations, and weights above 100 in total per cluster.
 fn check(source: &str, dests: &[MapDest]) -> Result<(), String> {
-    let mut seen = BTreeSet::new();
-    let mut totals: BTreeMap<&str, u32> = BTreeMap::new();
+    let mut seen = SortedSet::new();
+    let mut totals: SortedMap<&str, u32> = SortedMap::new();
     for dest in dests {
         if !seen.insert(&dest.subject) {
             return Err(format!("duplicate entry for {}", quote(&dest.subject)));

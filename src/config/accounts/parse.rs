@@ -3,6 +3,7 @@
 use super::{AccountJetStream, AccountLimits, AccountOptions, AccountTrace};
 use super::{exports, imports, links, mappings};
 use crate::auth::users::{NkeyUser, User};
+use crate::base::sorted::SortedSet;
 use crate::conf::{Map, ValueKind};
 use crate::config::authorization;
 use crate::config::go::{Plain, parse_int, quote};
@@ -12,7 +13,6 @@ use crate::config::publish_rate;
 use crate::config::read::{ConfigError, Cx, Item, entries};
 use crate::config::schema;
 use crate::wire::subject;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Whether the name is that of the global account, which cannot be configured.
@@ -41,7 +41,7 @@ pub(in crate::config) fn parse(item: Item<'_>, options: &mut Options, cx: &mut C
 }
 
 fn list(item: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     for element in item.elements() {
         let Some(name) = cx.check(element.string()) else { continue };
         if is_reserved(name) {
@@ -65,7 +65,7 @@ struct Users<'a> {
 fn account(
     item: Item<'_>,
     options: &mut Options,
-    names: &mut BTreeSet<String>,
+    names: &mut SortedSet<String>,
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
     let map = item.map_or(|| "Expected map entries for accounts".to_owned())?;

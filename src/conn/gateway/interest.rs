@@ -8,9 +8,9 @@
 //! [`Wants::may_want`] filters out the refused subjects.
 
 use super::Gateway;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::{Account, Kind, Subscription};
 use crate::wire::subject::subset_match;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// After this many refused subjects, a server switches to interest-only mode.
@@ -47,7 +47,7 @@ impl InterestMode {
 pub(super) struct Wants {
     /// Whether the cluster uses interest-only mode from the start.
     pub told: bool,
-    pub accounts: BTreeMap<String, OfAccount>,
+    pub accounts: SortedMap<String, OfAccount>,
 }
 
 /// The interest mode and refusals for one account.
@@ -57,7 +57,7 @@ pub(super) struct OfAccount {
     /// The cluster refused the whole account (`A-`).
     pub nothing: bool,
     /// Subjects that the cluster refused (`RS-`).
-    pub refused: BTreeSet<Box<[u8]>>,
+    pub refused: SortedSet<Box<[u8]>>,
 }
 
 impl Wants {

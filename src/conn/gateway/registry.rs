@@ -5,6 +5,7 @@ use super::remote::Remote;
 use super::telling::Audience;
 use crate::base::Env;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::broker::interest::Announcer;
 use crate::config::Options;
 use crate::config::gateway::GatewayOptions;
@@ -12,7 +13,6 @@ use crate::config::operator::OcspMode;
 use crate::tls::{PeerTls, TlsError, TlsOptions};
 use crate::wire::server_info::ServerInfo;
 use arc_swap::ArcSwapOption;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -32,11 +32,11 @@ pub struct Gateways {
 struct State {
     /// This server's gateway INFO.
     info: ServerInfo,
-    remotes: BTreeMap<String, Arc<Remote>>,
-    outbound: BTreeMap<String, Arc<Gateway>>,
-    inbound: BTreeMap<u64, Arc<Gateway>>,
+    remotes: SortedMap<String, Arc<Remote>>,
+    outbound: SortedMap<String, Arc<Gateway>>,
+    inbound: SortedMap<u64, Arc<Gateway>>,
     /// Connections that are not registered yet.
-    opening: BTreeMap<u64, Arc<Gateway>>,
+    opening: SortedMap<u64, Arc<Gateway>>,
     /// Set at shutdown, to refuse new connections.
     ended: bool,
 }
@@ -77,7 +77,7 @@ impl Gateways {
             Ok::<_, TlsError>(Arc::new(new))
         };
         let usual = options.tls.as_ref().map(|block| load(block, self.tls())).transpose()?;
-        let mut own = BTreeMap::new();
+        let mut own = SortedMap::new();
         for remote in &options.gateways {
             if let Some(block) = &remote.tls {
                 // As upstream, a block without a certificate then shows the listener's.
@@ -147,7 +147,7 @@ impl Gateways {
         let mut state = self.state();
         let mut urls = vec![state.info.gateway_url.clone()];
         urls.extend(others);
-        urls.sort();
+        urls.order();
         urls.dedup();
         let changed = state.info.gateway_urls != urls;
         state.info.gateway_urls = urls;
@@ -219,7 +219,7 @@ impl Gateways {
     /// The connections to other clusters, the nearest first.
     pub fn outbound(&self) -> Vec<Arc<Gateway>> {
         let mut all: Vec<_> = self.state().outbound.values().cloned().collect();
-        all.sort_by_cached_key(|gateway| gateway.endpoint.distance());
+        all.order_by_cached_key(|gateway| gateway.endpoint.distance());
         all
     }
 

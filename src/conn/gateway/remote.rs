@@ -2,10 +2,10 @@
 
 use crate::base::Rng;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::config::gateway::RemoteGateway;
 use crate::config::url::Url;
 use crate::tls::PeerTls;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ struct State {
     /// The URLs from the configuration.
     configured: Vec<Url>,
     /// Configured and discovered URLs, by `host:port`.
-    urls: BTreeMap<String, Url>,
+    urls: SortedMap<String, Url>,
     /// The host name to verify certificates against when a URL has an IP address.
     tls_name: Option<String>,
     tls: Option<Arc<PeerTls>>,

@@ -1,6 +1,7 @@
 //! Handles the protocol operations of a gateway connection.
 
 use super::Gateway;
+use crate::base::sorted::SortedSet;
 use crate::base::text::quote;
 use crate::broker::return_path::ReturnPath;
 use crate::broker::{CloseReason, Kind};
@@ -8,7 +9,6 @@ use crate::conn::peer::pulse::Pulsing;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::wire::line::{self, Arg};
 use crate::wire::peer::{Message, Names, Op};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Messages name their account, and before that their cluster of leaf nodes if they have one.
@@ -19,7 +19,7 @@ struct Session<'a> {
     gateway: &'a Gateway,
     registered: bool,
     /// Unknown accounts for which `A-` was already sent.
-    refused: BTreeSet<Box<[u8]>>,
+    refused: SortedSet<Box<[u8]>>,
 }
 
 impl Dialect for Session<'_> {
@@ -133,7 +133,7 @@ impl Gateway {
     /// Reads until the connection ends.
     pub(super) async fn read(self: &Arc<Self>) -> Result<(), CloseReason> {
         let mut reader = Reader::new(Kind::Gateway, self.ctx.accounts.global().clone(), Vec::new());
-        let mut session = Session { gateway: self, registered: false, refused: BTreeSet::new() };
+        let mut session = Session { gateway: self, registered: false, refused: SortedSet::new() };
         loop {
             match reader.next(self, &mut session).await {
                 Event::Info(json) => self.hear(&json),

@@ -2,10 +2,10 @@
 
 use super::Gateway;
 use super::interest::InterestMode;
+use crate::base::sorted::SortedMap;
 use crate::broker::Subscription;
 use crate::conn::peer::{Activity, Link};
 use crate::wire::server_info::ServerInfo;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The state of a gateway at one moment.
@@ -18,7 +18,7 @@ pub struct GatewaySnapshot {
     pub is_configured: bool,
     pub activity: Activity,
     pub tls: Option<crate::tls::session::SessionInfo>,
-    pub accounts: BTreeMap<String, AccountInterest>,
+    pub accounts: SortedMap<String, AccountInterest>,
 }
 
 /// The receiving cluster's interest in one account.
@@ -56,13 +56,13 @@ impl Gateway {
     }
 
     /// The receiving cluster's interest, by account.
-    fn interest(&self, with_subs: bool) -> BTreeMap<String, AccountInterest> {
+    fn interest(&self, with_subs: bool) -> SortedMap<String, AccountInterest> {
         if self.target.is_none() {
             let told = AccountInterest { mode: InterestMode::InterestOnly, ..Default::default() };
             let accounts = self.ctx.accounts.all();
             return accounts.iter().map(|a| (a.name.clone(), told.clone())).collect();
         }
-        let mut accounts: BTreeMap<_, _> = {
+        let mut accounts: SortedMap<_, _> = {
             let wants = self.wants.lock();
             let of = |of: &super::interest::OfAccount| AccountInterest {
                 mode: of.mode,

@@ -9,16 +9,17 @@ use crate::broker::Account;
 use crate::broker::links::JETSTREAM_LOCAL;
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::leafnode::RemoteLeaf;
-use std::fmt::Debug;
 use std::sync::atomic::Ordering;
 
 const OF_SERVERS: [&str; 2] = ["$JSC.>", "$NRG.>"];
 
 /// Notified of each leaf connection before it carries messages.
-pub trait Watcher: Send + Sync + Debug {
+pub trait Watcher: Send + Sync {
     /// Called on the connection's task when the handshake is complete.
     fn joins(&self, leaf: &Leaf);
 }
+
+crate::base::debug_by_name!(Watcher);
 
 /// Whether an account uses the other side's JetStream without naming a domain.
 fn is_transparent(options: &JetStreamOptions, account: &Account) -> bool {

@@ -6,11 +6,11 @@
 use super::Leaf;
 use crate::auth::users::SubjectPermission;
 use crate::base::Mono;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::links::ImportId;
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::wire::server_info::Notice;
 use crate::wire::subject::{collide, subset_match};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,9 +29,9 @@ const FREE_CHANGES: u32 = 16;
 #[derive(Debug, Default)]
 pub(super) struct Agreement {
     /// The ids, in the hub's names, that the peer has sent last.
-    heard: BTreeSet<ImportId>,
+    heard: SortedSet<ImportId>,
     /// Those that this side has sent last.
-    told: BTreeSet<ImportId>,
+    told: SortedSet<ImportId>,
     /// The subjects of shared service imports, whose interest the peer does not get.
     withheld: Vec<Vec<u8>>,
     /// When the cost of the peer's changes has passed.
@@ -41,7 +41,7 @@ pub(super) struct Agreement {
 impl Leaf {
     /// Takes the peer's list. Returns how long to wait before reading on: a change recounts all
     /// subscriptions of the connection, so a peer that keeps sending changes is slowed.
-    pub(super) fn hear_imports(&self, ids: BTreeSet<ImportId>) -> Duration {
+    pub(super) fn hear_imports(&self, ids: SortedSet<ImportId>) -> Duration {
         let now = self.ctx.hub.env.clock().now();
         if self.ctl().imports.heard == ids {
             return Duration::ZERO;
@@ -75,12 +75,12 @@ impl Leaf {
         let imports = account.imports();
         let mut own = self.candidates(&imports, &heard);
         own.truncate((self.ctx.hub.peer_line_max() / ID_BYTES).saturating_sub(2));
-        let told: BTreeSet<_> = own.iter().map(|(id, _)| *id).collect();
+        let told: SortedSet<_> = own.iter().map(|(id, _)| *id).collect();
         if std::mem::replace(&mut self.ctl().imports.told, told.clone()) != told {
             self.notify(Notice::Imports(told.iter().map(|id| id.0).collect()));
         }
         let shared = || own.iter().filter(|(id, _)| heard.contains(id)).map(|(_, import)| *import);
-        let ids: BTreeSet<_> =
+        let ids: SortedSet<_> =
             shared().map(|import| ImportId::new(import, &import.account)).collect();
         if **self.shared_imports.load() == ids {
             return;
@@ -103,7 +103,7 @@ impl Leaf {
     fn candidates<'a>(
         &self,
         imports: &'a [Import],
-        heard: &BTreeSet<ImportId>,
+        heard: &SortedSet<ImportId>,
     ) -> Vec<(ImportId, &'a Import)> {
         if imports.is_empty() || !self.takes_notices() {
             return Vec::new();
@@ -117,7 +117,7 @@ impl Leaf {
         }
         let ways = self.siblings().into_iter().filter(|way| way.shows_all_interest());
         let ways = ways.map(|way| (way.account().name.clone(), way));
-        let ways: BTreeMap<_, _> = ways.collect();
+        let ways: SortedMap<_, _> = ways.collect();
         let propose = |import: &'a Import| {
             let way = ways.get(&import.account).filter(|way| way.carries(import))?;
             let exporter = way.ctl().remote_account.clone();

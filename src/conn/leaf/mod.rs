@@ -49,6 +49,7 @@ use crate::auth::permissions::Checker;
 use crate::base::limits::CLUSTER_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
+use crate::base::sorted::SortedSet;
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
 use crate::broker::interest::{Announcer, Interest, NO_CLUSTER, Wish};
@@ -63,7 +64,6 @@ use crate::wire::line::has_separator;
 use crate::wire::server_info::{Notice, ServerInfo, line};
 use crate::wire::subject::{collide, is_internal};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -86,7 +86,7 @@ pub struct Leaf {
     /// The peer's permissions without the implicit JetStream denies; checks inbound messages.
     inbound: ArcSwapOption<Checker>,
     /// The imports of the account that the peer applies itself.
-    shared_imports: ArcSwap<BTreeSet<ImportId>>,
+    shared_imports: ArcSwap<SortedSet<ImportId>>,
     ctl: Mutex<Ctl>,
 }
 

@@ -2,11 +2,11 @@
 
 use super::Leaf;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::CloseReason;
 use crate::tls::ServerTls;
 use crate::wire::server_info::ServerInfo;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -21,9 +21,9 @@ pub struct Leafs {
     pub tls: ArcSwapOption<ServerTls>,
     /// JetStream, once it has started.
     pub watcher: OnceLock<Box<dyn super::Watcher>>,
-    open: Mutex<BTreeMap<u64, Arc<Leaf>>>,
+    open: Mutex<SortedMap<u64, Arc<Leaf>>>,
     /// The remotes that have a task which connects to them.
-    pub(super) solicited: Mutex<BTreeSet<String>>,
+    pub(super) solicited: Mutex<SortedSet<String>>,
     ended: AtomicBool,
 }
 
@@ -34,8 +34,8 @@ impl Default for Leafs {
             port: OnceLock::new(),
             tls: ArcSwapOption::empty(),
             watcher: OnceLock::new(),
-            open: Mutex::new(Rank::ServerRegistry, BTreeMap::new()),
-            solicited: Mutex::new(Rank::Leaf, BTreeSet::new()),
+            open: Mutex::new(Rank::ServerRegistry, SortedMap::new()),
+            solicited: Mutex::new(Rank::Leaf, SortedSet::new()),
             ended: AtomicBool::new(false),
         }
     }

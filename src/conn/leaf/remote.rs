@@ -3,6 +3,7 @@
 use super::Leaf;
 use crate::base::limits::HUB_URLS_MAX;
 use crate::base::net::Stream;
+use crate::base::sorted::Sort as _;
 use crate::broker::endpoint::flag;
 use crate::broker::{CloseReason, Endpoint, Kind};
 use crate::config::leafnode::RemoteLeaf;
@@ -98,7 +99,7 @@ impl Context {
     /// that one round finds a hub that is up.
     fn in_dial_order(&self, remote: &RemoteLeaf, mut urls: Vec<Url>) -> Vec<Url> {
         if !remote.no_randomize {
-            urls.sort_by_cached_key(|_| self.hub.rng().next_u64());
+            urls.order_by_cached_key(|_| self.hub.rng().next_u64());
         }
         urls
     }

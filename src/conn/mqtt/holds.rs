@@ -6,7 +6,7 @@
 use super::until;
 use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
-use std::collections::BTreeSet;
+use crate::base::sorted::SortedSet;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -17,13 +17,13 @@ pub(super) const HOLD_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Holds {
     /// The ids of both endpoints.
-    pairs: Mutex<BTreeSet<(u64, u64)>>,
+    pairs: Mutex<SortedSet<(u64, u64)>>,
     released: Notify,
 }
 
 impl Holds {
     pub(super) fn new() -> Self {
-        Self { pairs: Mutex::new(Rank::Leaf, BTreeSet::new()), released: Notify::new() }
+        Self { pairs: Mutex::new(Rank::Leaf, SortedSet::new()), released: Notify::new() }
     }
 
     pub(super) fn add(&self, publisher: u64, subscriber: u64) {

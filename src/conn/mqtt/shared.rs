@@ -14,9 +14,9 @@ use super::session::table::Sessions;
 use super::session::{Memberships, read_part};
 use super::{Pace, wall_ms};
 use crate::base::Mono;
+use crate::base::sorted::SortedMap;
 use crate::base::text::parse_u64;
 use crate::model::ConsumerConfig;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ async fn is_left_behind(sessions: &Sessions, marker: &Message) -> Result<bool, A
 
 /// The pull requests of a connection, by the name of their consumer.
 #[derive(Debug, Default)]
-pub(super) struct Pulls(BTreeMap<Arc<str>, Pull>);
+pub(super) struct Pulls(SortedMap<Arc<str>, Pull>);
 
 /// A member has one request at a time.
 #[derive(Debug)]

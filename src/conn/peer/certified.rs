@@ -5,9 +5,9 @@
 //! next attempt expects the address itself, and so on in turns.
 
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedSet;
 use crate::config::url::Url;
 use crate::tls::is_wrong_name;
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Most addresses to remember. A forgotten one costs one failed handshake.
@@ -15,11 +15,11 @@ const ADDRESSES_MAX: usize = 1024;
 
 /// The addresses and ports whose certificates lacked the configured host name.
 #[derive(Debug)]
-pub(in crate::conn) struct Certified(Mutex<BTreeSet<(IpAddr, u16)>>);
+pub(in crate::conn) struct Certified(Mutex<SortedSet<(IpAddr, u16)>>);
 
 impl Certified {
     pub(in crate::conn) fn new() -> Self {
-        Self(Mutex::new(Rank::Leaf, BTreeSet::new()))
+        Self(Mutex::new(Rank::Leaf, SortedSet::new()))
     }
 
     /// The name to expect at `url`: the `usual` one, unless it is the turn of the address.

@@ -1,13 +1,13 @@
 //! A peer server's subscriptions, by account.
 
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::broker::account::Accounts;
 use crate::broker::hash::{Place, Seed, Table};
 use crate::broker::sublist::{Change, InvalidSubject};
 use crate::broker::{Account, Subscription};
 use crate::wire::subject::is_gateway_reply;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The subscriptions of another server.
@@ -19,7 +19,7 @@ pub(in crate::conn) struct Foreign {
 
 #[derive(Debug, Default)]
 struct Subs {
-    by_account: BTreeMap<Box<[u8]>, OfAccount>,
+    by_account: SortedMap<Box<[u8]>, OfAccount>,
     /// Set when the connection ends, to refuse new subscriptions.
     ended: bool,
     /// Those that it had then. If another thread ends it, its reader may yet enter some into a sublist.

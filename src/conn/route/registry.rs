@@ -4,13 +4,13 @@ use super::telling::{Audience, Carries, Pinned, place};
 use super::{Route, Target};
 use crate::base::limits::ROUTE_POOL_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::broker::interest::Announcer;
 use crate::broker::return_path::ReturnPath;
 use crate::model::short_hash;
 use crate::tls::PeerTls;
 use crate::wire::server_info::ServerInfo;
 use arc_swap::ArcSwapOption;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
@@ -32,13 +32,13 @@ struct State {
     pool_size: usize,
     pinned: Pinned,
     /// Addresses that turned out to lead to this server itself.
-    own_addresses: BTreeSet<SocketAddr>,
+    own_addresses: SortedSet<SocketAddr>,
     /// The other servers by id.
-    servers: BTreeMap<String, Server>,
+    servers: SortedMap<String, Server>,
     /// Dedicated routes, by account and server id.
-    own: BTreeMap<(String, String), Arc<Route>>,
+    own: SortedMap<(String, String), Arc<Route>>,
     /// Connections that are not registered yet.
-    opening: BTreeMap<u64, Arc<Route>>,
+    opening: SortedMap<u64, Arc<Route>>,
     /// The host name to verify certificates against when a URL has an IP address.
     certified: Option<String>,
     /// Set at shutdown, to refuse new connections.
@@ -240,7 +240,7 @@ impl Routes {
         let state = self.state();
         let pools = state.servers.values().flat_map(|server| server.pool.iter().flatten());
         let mut all: Vec<_> = pools.chain(state.own.values()).cloned().collect();
-        all.sort_by_key(|route| route.rid());
+        all.order_by_key(|route| route.rid());
         all
     }
 
@@ -259,7 +259,7 @@ impl Routes {
     /// joining may have no other route yet.
     pub(super) fn one_each_for(&self, account: &str) -> Vec<Arc<Route>> {
         let state = self.state();
-        let mut chosen: BTreeMap<&String, &Arc<Route>> = BTreeMap::new();
+        let mut chosen: SortedMap<&String, &Arc<Route>> = SortedMap::new();
         for (id, server) in &state.servers {
             chosen.extend(server.pool.iter().flatten().next().map(|route| (id, route)));
         }

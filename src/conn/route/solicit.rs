@@ -3,6 +3,7 @@
 use super::greeting::USUAL;
 use super::{Route, Target, opening};
 use crate::base::net::Stream;
+use crate::base::sorted::Sort as _;
 use crate::broker::CloseReason;
 use crate::config::options::Options;
 use crate::config::url::Url;
@@ -98,7 +99,7 @@ impl Context {
         if addresses.is_empty() {
             return Ok(None);
         }
-        addresses.sort_by_key(|address| Some(*address) != target.address);
+        addresses.order_by_key(|address| Some(*address) != target.address);
         self.dial_any(&addresses, DIAL).await.map(Some)
     }
 

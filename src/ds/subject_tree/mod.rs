@@ -175,12 +175,15 @@ impl<T> SubjectTree<T> {
     fn walk<F: Filter, B>(
         &self,
         filter: &mut F,
-        f: impl FnMut(&[u8], &T) -> ControlFlow<B>,
+        mut f: impl FnMut(&[u8], &T) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
-        match &self.root {
-            Some(root) => walk(root, filter, f),
-            None => ControlFlow::Continue(()),
+        let mut flow = ControlFlow::Continue(());
+        if let Some(root) = &self.root {
+            let _ = walk(root, filter, &mut |subject, value| {
+                super::keep_break(f(subject, value), &mut flow)
+            });
         }
+        flow
     }
 }
 

@@ -40,11 +40,11 @@ struct Frame<'t, T, S> {
 
 /// Calls `f` for the subjects at and below `root` that `filter` accepts, in lexicographic order,
 /// until `f` breaks.
-pub(super) fn walk<'t, T, F: Filter, B>(
+pub(super) fn walk<'t, T, F: Filter>(
     root: &'t Node<T>,
     filter: &mut F,
-    mut f: impl FnMut(&[u8], &'t T) -> ControlFlow<B>,
-) -> ControlFlow<B> {
+    f: &mut dyn FnMut(&[u8], &T) -> ControlFlow<()>,
+) -> ControlFlow<()> {
     let mut path: SmallVec<[u8; 256]> = SmallVec::new();
     let mut stack: SmallVec<[Frame<'t, T, F::State>; 12]> = SmallVec::new();
     let mut next = Some((root, filter.start()));

@@ -2,6 +2,7 @@
 
 use super::{Call, Mode};
 use crate::base::json;
+use crate::base::sorted::SortedMap;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
@@ -10,7 +11,6 @@ use crate::jetstream::plan::assignment::{Assigned, consumer_replicas};
 use crate::jetstream::usage::{TIERS, tier_of};
 use crate::model::{StorageType, StreamConfig};
 use serde::Serialize;
-use std::collections::BTreeMap;
 
 #[derive(Serialize)]
 struct AccountInfo<'a> {
@@ -20,8 +20,8 @@ struct AccountInfo<'a> {
     domain: &'a str,
     api: ApiStats,
     /// Keyed by tier name, such as `R3`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    tiers: BTreeMap<String, Tier>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    tiers: SortedMap<String, Tier>,
 }
 
 /// Usage and limits of a tier.
@@ -126,7 +126,7 @@ pub(super) fn purge(name: &str, start: impl FnOnce() -> Result<(), ApiError>) ->
 pub(super) fn info(call: &Call<'_>) -> Answer {
     let account = call.account;
     let limits = account.limits.load();
-    let mut tiers = BTreeMap::new();
+    let mut tiers = SortedMap::new();
     for (at, mut tier) in count(call, !limits.tiers.is_empty())?.into_iter().enumerate() {
         if at == 0 || tier.streams + tier.consumers > 0 {
             tier.memory = account.used(at, StorageType::Memory);

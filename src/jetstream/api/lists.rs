@@ -4,6 +4,7 @@ use super::cluster::infos;
 use super::{Call, Mode};
 use crate::base::json;
 use crate::base::limits::{LIST_BYTES_MAX, MAX_DELETED_DETAILS};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
@@ -125,8 +126,8 @@ struct ConsumerList<T> {
 pub(super) struct Missing {
     #[serde(rename = "missing", skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
-    #[serde(rename = "offline", skip_serializing_if = "BTreeMap::is_empty")]
-    reasons: BTreeMap<String, String>,
+    #[serde(rename = "offline", skip_serializing_if = "SortedMap::is_empty")]
+    reasons: SortedMap<String, String>,
 }
 
 impl Missing {

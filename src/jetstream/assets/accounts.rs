@@ -1,10 +1,10 @@
 //! The accounts that have JetStream on this server.
 
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::context::Context;
 use crate::jetstream::stream::JsAccount;
 use crate::store::file::layout;
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use std::sync::Arc;
 pub struct EnabledAccounts {
     /// State shared by all of JetStream.
     pub ctx: Arc<Context>,
-    by_name: Mutex<BTreeMap<String, Arc<JsAccount>>>,
+    by_name: Mutex<SortedMap<String, Arc<JsAccount>>>,
 }
 
 impl EnabledAccounts {
     /// No accounts.
     pub fn new(ctx: &Arc<Context>) -> Arc<Self> {
-        Arc::new(Self { ctx: ctx.clone(), by_name: Mutex::new(Rank::JetStream, BTreeMap::new()) })
+        Arc::new(Self { ctx: ctx.clone(), by_name: Mutex::new(Rank::JetStream, SortedMap::new()) })
     }
 
     /// Adds an account.

@@ -3,20 +3,20 @@
 
 use super::Assets;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::errors::ApiError;
 use crate::jetstream::plan::table::Table;
-use std::collections::BTreeMap;
 
 /// An account, a stream and a consumer. The consumer is empty for the stream itself.
 type Place<'a> = [&'a str; 3];
 
 /// The error of the last attempt, by [`Place`].
 #[derive(Debug)]
-pub(super) struct Failures(Mutex<BTreeMap<[String; 3], ApiError>>);
+pub(super) struct Failures(Mutex<SortedMap<[String; 3], ApiError>>);
 
 impl Default for Failures {
     fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, BTreeMap::new()))
+        Self(Mutex::new(Rank::Leaf, SortedMap::new()))
     }
 }
 

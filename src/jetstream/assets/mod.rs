@@ -55,13 +55,15 @@ pub const TICK: Duration = Duration::from_millis(250);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The accounts of the server, with or without JetStream.
-pub trait Accounts: Send + Sync + std::fmt::Debug {
+pub trait Accounts: Send + Sync {
     /// An account that the server has loaded.
     fn get(&self, name: &str) -> Option<Arc<Account>>;
 
     /// Starts to load an account through the resolver, if there is one. The channel signals the end.
     fn fetch(&self, name: &str) -> Option<oneshot::Receiver<()>>;
 }
+
+crate::base::debug_by_name!(Accounts);
 
 /// The streams and consumers that a cluster has assigned to this server.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! Creates and deletes streams, and opens those on disk with their consumers.
 
+use crate::base::sorted::SortedMap;
 use crate::base::text::comma;
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
@@ -10,7 +11,6 @@ use crate::jetstream::stream::configure::{is_leftover, remove_folder};
 use crate::jetstream::stream::{JsAccount, Store, Stream};
 use crate::model::{ConsumerConfig, FileConsumerInfo, FileStreamInfo, StreamConfig, Time};
 use crate::store::file::{files, layout};
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -154,7 +154,7 @@ pub(super) fn offline_on_disk(account: &JsAccount, dir: &Path) -> Option<Offline
     let name = dir.file_name()?.to_str()?;
     let meta = files::meta(fs, dir, name, name, keys.as_deref()).ok()?;
     let config = FileStreamInfo::decode(&meta.content).ok()?.config;
-    let mut consumers = BTreeMap::new();
+    let mut consumers = SortedMap::new();
     for dir in fs.read_dir(&dir.join(layout::CONSUMERS)).unwrap_or_default() {
         let Some(consumer) = dir.file_name().and_then(|name| name.to_str()) else { continue };
         let asset = layout::consumer_asset(name, consumer);

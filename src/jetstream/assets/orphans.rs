@@ -5,6 +5,7 @@
 //! whether their messages exist elsewhere.
 
 use super::{Assets, open};
+use crate::base::sorted::SortedSet;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::consumer::StreamExt;
@@ -17,7 +18,6 @@ use crate::jetstream::stream::JsAccount;
 use crate::jetstream::stream::configure::remove_folder;
 use crate::model::StreamConfig;
 use crate::store::file::layout;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -112,7 +112,7 @@ impl Assets {
         self.needs_sweep.store(false, Ordering::Relaxed);
         let table = self.node.table();
         let here = table.all().filter(|one| one.stream.group.has(self.node.id));
-        let accounts: BTreeSet<_> = here.map(|one| one.stream.account()).collect();
+        let accounts: SortedSet<_> = here.map(|one| one.stream.account()).collect();
         for account in accounts {
             self.fetch_account(account).await;
         }
@@ -226,7 +226,7 @@ impl Assets {
         let running = self.node.groups.all();
         let assigned =
             table.groups().filter(|group| group.has(self.node.id)).map(|group| &*group.name);
-        let used: BTreeSet<_> =
+        let used: SortedSet<_> =
             assigned.chain(running.iter().map(|group| &*group.name)).chain([META]).collect();
         let logs = match self.node.shared_logs() {
             Some(shared) => shared.names(),

@@ -7,6 +7,7 @@
 
 use super::{Assets, upload};
 use crate::base::limits::UNAPPLIED_BYTES_MAX;
+use crate::base::sorted::Sort as _;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::consumer::{Consumer, StreamExt};
 use crate::jetstream::events::AdvisoryClient;
@@ -227,7 +228,7 @@ impl Assets {
                 scale_up: false,
                 ..assignment.group.clone()
             };
-            group.peers.sort_by_key(|peer| *peer != group.preferred);
+            group.peers.order_by_key(|peer| *peer != group.preferred);
             group.peers.truncate(consumer_replicas(&config, &assignment.config));
             group.name = group_name('C', group.peers.len(), group.store, &mut self.ctx.hub.rng());
             // The restore was admitted without the client's details in each of these.

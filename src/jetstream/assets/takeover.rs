@@ -2,6 +2,7 @@
 
 use super::Assets;
 use crate::base::json;
+use crate::base::sorted::Sort as _;
 use crate::broker::{Post, service};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::group::Group;
@@ -50,7 +51,7 @@ impl Assets {
         able.retain(|id| {
             *id == self.node.id || peers.get(*id).is_some_and(|it| !it.offline && it.runs(names))
         });
-        able.sort();
+        able.order();
         let round = self.ctx.now_ns().unsigned_abs() / (2 * ROUND.as_nanos() as u64);
         let turn = round.checked_rem(able.len() as u64).map(|at| able[at as usize]);
         turn == Some(self.node.id) && !group.status().catches_up

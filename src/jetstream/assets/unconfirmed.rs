@@ -6,7 +6,7 @@
 
 use super::Assets;
 use crate::base::lock::{Mutex, Rank};
-use std::collections::BTreeSet;
+use crate::base::sorted::SortedSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ pub const ELECTION_GRACE: Duration = Duration::from_secs(20);
 
 /// The accounts and names of the streams that wait; `None` once none has to.
 #[derive(Debug)]
-pub(super) struct Unconfirmed(Mutex<Option<BTreeSet<(String, String)>>>);
+pub(super) struct Unconfirmed(Mutex<Option<SortedSet<(String, String)>>>);
 
 impl Default for Unconfirmed {
     fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, Some(BTreeSet::new())))
+        Self(Mutex::new(Rank::Leaf, Some(SortedSet::new())))
     }
 }
 

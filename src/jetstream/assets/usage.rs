@@ -10,11 +10,11 @@
 //! ```
 
 use super::{Assets, TICK};
+use crate::base::sorted::SortedMap;
 use crate::broker::Arrival;
 use crate::jetstream::usage::{Share, TIERS};
 use crate::raft::wire::PeerId;
 use crate::wire::subject;
-use std::collections::BTreeMap;
 
 /// An unchanged update is repeated after this many ticks, for servers that have loaded the account
 /// since.
@@ -64,7 +64,7 @@ fn decode(mut update: &[u8]) -> Option<Share> {
 impl Assets {
     /// Publishes this server's share of each account that has used it, forever.
     pub(super) async fn share_usage(&self) {
-        let mut published = BTreeMap::new();
+        let mut published = SortedMap::new();
         for tick in 0_u64.. {
             self.ctx.hub.env.clock().sleep(TICK).await;
             for account in self.accounts() {

@@ -9,11 +9,10 @@
 use crate::base::Mono;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::tasks::TaskScope;
 use crate::broker::{Endpoint, Hub, Posts, service};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
+use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -36,7 +35,7 @@ pub enum Lane {
 }
 
 /// An owner of deadlines.
-pub trait Timed: Send + Sync + fmt::Debug {
+pub trait Timed: Send + Sync {
     /// The owner's lane; `None` if its account is gone.
     fn lane(&self) -> Option<Lane>;
     /// The broker endpoint that publishes the owner's messages.
@@ -45,19 +44,21 @@ pub trait Timed: Send + Sync + fmt::Debug {
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts);
 }
 
+crate::base::debug_by_name!(Timed);
+
 /// The queue.
 #[derive(Debug)]
 pub struct Deadlines {
     queue: Mutex<Queue>,
     earlier: Notify,
     /// The owners that are due, in each lane that has a task.
-    lanes: Mutex<BTreeMap<Lane, VecDeque<Weak<dyn Timed>>>>,
+    lanes: Mutex<SortedMap<Lane, VecDeque<Weak<dyn Timed>>>>,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     /// By time; the number keeps equal deadlines in the order of their creation.
-    due: BTreeMap<(Mono, u64), Weak<dyn Timed>>,
+    due: SortedMap<(Mono, u64), Weak<dyn Timed>>,
     next: u64,
 }
 
@@ -66,7 +67,7 @@ impl Default for Deadlines {
         Self {
             queue: Mutex::new(Rank::Timers, Queue::default()),
             earlier: Notify::new(),
-            lanes: Mutex::new(Rank::Timers, BTreeMap::new()),
+            lanes: Mutex::new(Rank::Timers, SortedMap::new()),
         }
     }
 }
@@ -108,11 +109,11 @@ impl Deadlines {
             let mut turn = now;
             let (due, next) = {
                 let mut queue = self.queue.lock();
-                let later = queue.due.split_off(&(Mono(now.0 + 1), 0));
-                let due = std::mem::replace(&mut queue.due, later);
+                let due: Vec<_> =
+                    std::iter::from_fn(|| queue.due.pop_first_if(|(at, _)| *at <= now)).collect();
                 (due, queue.due.first_key_value().map(|((at, _), _)| *at))
             };
-            for owner in due.into_values() {
+            for (_, owner) in due {
                 if let Some(lane) = owner.upgrade().and_then(|owner| owner.lane())
                     && self.line_up(&lane, owner)
                 {
@@ -140,7 +141,7 @@ impl Deadlines {
     fn line_up(&self, lane: &Lane, owner: Weak<dyn Timed>) -> bool {
         let mut lanes = self.lanes.lock();
         let entry = lanes.entry(lane.clone());
-        let is_idle = matches!(entry, Entry::Vacant(_));
+        let is_idle = entry.is_vacant();
         entry.or_default().push_back(owner);
         is_idle
     }

@@ -8,7 +8,8 @@
 //! several of them at once.
 
 use crate::base::limits::API_WORKERS_MAX;
-use std::collections::{BTreeMap, VecDeque};
+use crate::base::sorted::SortedMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// What a request is about.
@@ -24,7 +25,7 @@ pub struct Topic {
 #[derive(Debug)]
 pub struct Lines<T> {
     /// The lines with an item that waits or is being worked on.
-    lines: BTreeMap<Arc<[u8]>, Line<T>>,
+    lines: SortedMap<Arc<[u8]>, Line<T>>,
     /// The lines whose first item can be taken, in the order of their turns.
     ready: VecDeque<Arc<[u8]>>,
     /// The lines of the waiting items that reshape, in the order of their arrival.

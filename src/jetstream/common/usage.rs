@@ -3,10 +3,10 @@
 use super::account::AccountContext;
 use crate::base::limits::MQTT_RESERVE_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{StorageType, StreamConfig};
 use crate::raft::wire::PeerId;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Bytes in use.
@@ -64,7 +64,7 @@ pub struct Tiers {
     here: [Usage; TIERS.len() - 1],
     /// The sum of `shares`, so that publishers need no lock.
     elsewhere: [Usage; TIERS.len()],
-    shares: Mutex<BTreeMap<PeerId, Share>>,
+    shares: Mutex<SortedMap<PeerId, Share>>,
 }
 
 impl Default for Tiers {
@@ -72,7 +72,7 @@ impl Default for Tiers {
         Self {
             here: Default::default(),
             elsewhere: Default::default(),
-            shares: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            shares: Mutex::new(Rank::Leaf, SortedMap::new()),
         }
     }
 }

@@ -8,11 +8,11 @@ use super::input::Input;
 use super::{Group, Node, State};
 use crate::base::Mono;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service, service};
 use crate::raft::core::{BEAT_TIMEOUT, HEARTBEAT, Position, TIMER_GRID};
 use crate::raft::wire::{Beat, PeerId, QuietGroup};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -28,13 +28,13 @@ const GROUPS_MAX: usize = 512;
 pub struct Beats {
     node: Arc<Node>,
     /// When each server last answered.
-    answered: Mutex<BTreeMap<PeerId, Mono>>,
+    answered: Mutex<SortedMap<PeerId, Mono>>,
 }
 
 impl Beats {
     /// Sends and answers beats, forever.
     pub async fn run(node: Arc<Node>) {
-        let beats = Arc::new(Self { node, answered: Mutex::new(Rank::Leaf, BTreeMap::new()) });
+        let beats = Arc::new(Self { node, answered: Mutex::new(Rank::Leaf, SortedMap::new()) });
         let (node, hub) = (&beats.node, &beats.node.ctx.hub);
         let endpoint = service::endpoint(hub, Arc::<Self>::downgrade(&beats));
         for kind in [BEATS, ANSWERS] {
@@ -61,7 +61,7 @@ impl Beats {
             answered.retain(|_, at| now.since(*at) < BEAT_TIMEOUT);
             answered.clone()
         };
-        let mut by_follower = BTreeMap::<PeerId, Vec<QuietGroup<'_>>>::new();
+        let mut by_follower = SortedMap::<PeerId, Vec<QuietGroup<'_>>>::new();
         for group in groups {
             let Some(mut state) = group.state_unless_busy() else {
                 group.is_idle.store(false, Relaxed);

@@ -3,6 +3,7 @@
 use super::{Group, Node, Status};
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
+use crate::base::sorted::{Sort as _, SortedSet};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::events::PeerInfo;
 use crate::jetstream::plan::assignment::RaftGroup;
@@ -92,7 +93,7 @@ impl Node {
             .filter(|id| *id != self.id || status.leader.is_none())
             .map(|id| self.peer_info(id, &status))
             .collect();
-        replicas.sort_by(|a, b| a.name.cmp(&b.name));
+        replicas.order_by(|a, b| a.name.cmp(&b.name));
         ClusterInfo {
             name,
             raft_group: assigned.name.clone(),
@@ -133,8 +134,7 @@ impl Node {
     pub fn alternates(&self, client: &Requester, stream: &str) -> Vec<Alternate> {
         let (table, options) = (self.table(), self.ctx.options.load());
         let configs = table.configs(client.account());
-        let names: std::collections::BTreeSet<_> =
-            configs.mirrors_of(stream).chain([stream]).collect();
+        let names: SortedSet<_> = configs.mirrors_of(stream).chain([stream]).collect();
         let copies =
             names.iter().filter_map(|name| Some(&table.get(client.account(), name)?.stream));
         let mut all: Vec<_> = copies
@@ -144,7 +144,7 @@ impl Node {
                 cluster: one.group.cluster.clone(),
             })
             .collect();
-        all.sort_by_key(|one| {
+        all.order_by_key(|one| {
             client.clusters().position(|near| near == one.cluster).unwrap_or(usize::MAX)
         });
         if all.len() > 1 { all } else { Vec::new() }

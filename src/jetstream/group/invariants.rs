@@ -5,15 +5,18 @@
 //! acknowledges nothing more, and fails `/healthz`. Other groups go on.
 
 use super::{Group, State};
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 
 /// Runs `work`; the message of its panic is the error.
 pub(in crate::jetstream) fn checked<R>(work: impl FnOnce() -> R) -> Result<R, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
-    })
+    catch_unwind(AssertUnwindSafe(work)).map_err(message_of)
+}
+
+fn message_of(panic: Box<dyn Any + Send>) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
 }
 
 impl Group {

@@ -79,6 +79,7 @@ pub use shared_logs::SharedLogs;
 pub use status::{Health, Status};
 
 use crate::base::Mono;
+use crate::base::call::Call;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
@@ -321,13 +322,20 @@ impl Group {
 
     /// Runs `work` under the lock, then executes the core's actions. `None` if the group is closed.
     fn drive<R>(&self, posts: &mut Posts, work: impl FnOnce(&mut State, Mono) -> R) -> Option<R> {
+        let mut work = Call::new(work);
+        self.drive_dyn(posts, &mut |state, now| work.run(|work| work(state, now)))?;
+        work.result()
+    }
+
+    fn drive_dyn(&self, posts: &mut Posts, work: &mut dyn FnMut(&mut State, Mono)) -> Option<()> {
         let now = self.ctx.hub.env.clock().now();
         let mut state = self.state.lock();
         state.log.as_ref()?;
-        let driven =
-            checked(|| (work(&mut state, now), self.execute_actions(&mut state, now, posts)));
-        let (result, executed) =
-            driven.map_err(|problem| self.abort_locked(&mut state, &problem)).ok()?;
+        let driven = checked(|| {
+            work(&mut state, now);
+            self.execute_actions(&mut state, now, posts)
+        });
+        let executed = driven.map_err(|problem| self.abort_locked(&mut state, &problem)).ok()?;
         if let Err(error) = executed {
             self.fail(&mut state, &error);
         }
@@ -338,7 +346,7 @@ impl Group {
             posts.later(self.dispatcher.clone());
         }
         self.arm(&mut state, now);
-        Some(result)
+        Some(())
     }
 
     /// Like [`Group::drive`], for callers outside a delivery.

@@ -5,6 +5,7 @@ use super::read_index::Rounds;
 use super::requests::Inboxes;
 use super::{Group, Groups, SharedLogs};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::broker::{Account, Endpoint, Post, Posts, Subscription, service};
 use crate::jetstream::common::account::AccountContext;
 use crate::jetstream::context::Context;
@@ -15,7 +16,6 @@ use crate::jetstream::plan::migration;
 use crate::jetstream::plan::peers::{Peer, Peers};
 use crate::model::Time;
 use crate::raft::wire::PeerId;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -38,12 +38,12 @@ pub struct Node {
     pub(super) inboxes: Inboxes,
     pub(super) read_rounds: Rounds,
     /// What this server does as the leader of migrating groups, by their names.
-    pub(in crate::jetstream) migrations: Mutex<BTreeMap<String, migration::Status>>,
+    pub(in crate::jetstream) migrations: Mutex<SortedMap<String, migration::Status>>,
     peers: Mutex<Arc<Peers>>,
     endpoint: Arc<Endpoint>,
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Accounts that carry the traffic of their own groups, by name.
-    own_traffic: Mutex<BTreeMap<String, Arc<Account>>>,
+    own_traffic: Mutex<SortedMap<String, Arc<Account>>>,
     /// Assets or options have changed since this server last published its statistics.
     statsz_is_stale: AtomicBool,
 }
@@ -60,11 +60,11 @@ impl Node {
             shared_logs: OnceLock::new(),
             inboxes: Inboxes::default(),
             read_rounds: Rounds::default(),
-            migrations: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            migrations: Mutex::new(Rank::Leaf, SortedMap::new()),
             peers: Mutex::new(Rank::Leaf, Arc::new(Peers::new(own))),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
-            own_traffic: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            own_traffic: Mutex::new(Rank::Leaf, SortedMap::new()),
             statsz_is_stale: AtomicBool::new(false),
         })
     }

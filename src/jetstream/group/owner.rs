@@ -11,7 +11,6 @@ use crate::raft::core::{Core, Snapshot};
 use crate::raft::log::LogError;
 use crate::raft::wire::{AppendEntry, EntryKind, PeerId, PeerState};
 use std::collections::VecDeque;
-use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -77,7 +76,7 @@ pub enum ApplyResult {
 }
 
 /// The owner of a group.
-pub trait Owner: Send + Sync + fmt::Debug {
+pub trait Owner: Send + Sync {
     /// Handles an event; the next one follows only when this one is finished. Runs on a
     /// connection's thread and must not block.
     fn on_event(
@@ -115,6 +114,8 @@ pub trait Owner: Send + Sync + fmt::Debug {
         false
     }
 }
+
+crate::base::debug_by_name!(Owner);
 
 /// A queued event.
 #[derive(Debug)]

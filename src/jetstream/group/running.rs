@@ -3,14 +3,14 @@
 use super::Group;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
-use std::collections::BTreeMap;
+use crate::base::sorted::SortedMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 /// All groups by name.
 #[derive(Debug)]
 pub struct Groups {
-    by_name: Mutex<BTreeMap<String, Weak<Group>>>,
+    by_name: Mutex<SortedMap<String, Weak<Group>>>,
     /// When a group last ended, or the first one began.
     last_end: Mutex<Option<Mono>>,
     /// Catch-up bytes in flight, over all groups.
@@ -22,7 +22,7 @@ pub struct Groups {
 impl Default for Groups {
     fn default() -> Self {
         Self {
-            by_name: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            by_name: Mutex::new(Rank::Leaf, SortedMap::new()),
             last_end: Mutex::new(Rank::Leaf, None),
             catch_up_bytes: AtomicUsize::new(0),
             catch_ups: AtomicUsize::new(0),

@@ -1,11 +1,11 @@
 //! How a group begins on this server.
 
+use crate::base::sorted::SortedMap;
 use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::desired::same;
 use crate::model::StorageType;
 use crate::raft::wire::{Extension, PeerId, PeerState};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// A member's part in a group that begins with the data of one server, as after a restore. It only
 /// matters while the member's log is empty.
@@ -29,7 +29,7 @@ pub struct GroupSetup {
     /// See [`RaftGroup::staying`].
     pub assigned: Vec<PeerId>,
     /// Labels for the log's metadata.
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// The group existed before this process, so a missing log was lost.
     pub existed: bool,
     /// A missing log may have been lost, rather than never created.

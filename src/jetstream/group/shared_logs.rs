@@ -4,6 +4,7 @@ use super::durability::SyncRequest;
 use super::{Group, Node, checked};
 use crate::base::host::boot_id;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::Sort as _;
 use crate::broker::{Posts, service};
 use crate::config::jetstream::RaftLog;
 use crate::jetstream::context::Context;
@@ -213,7 +214,7 @@ impl Syncable for Syncer {
             .filter_map(|(group, it)| Some((group.upgrade()?, it)))
             .collect();
         // Groups that share a delivery wait together for a congested route, so accounts share none.
-        groups.sort_by(|a, b| a.0.account.cmp(&b.0.account));
+        groups.order_by(|a, b| a.0.account.cmp(&b.0.account));
         for some in groups.chunk_by(|a, b| a.0.account == b.0.account) {
             let tell = |posts: &mut Posts| {
                 some.iter().for_each(|(group, request)| group.synced(*request, posts))

@@ -16,6 +16,8 @@ use std::time::Duration;
 /// The polling interval while an account waits for its proposals.
 const POLL: Duration = Duration::from_millis(10);
 
+type Decision<'a> = Box<dyn FnOnce(&Table) -> Result<Vec<Change>, ApiError> + 'a>;
+
 impl Cluster {
     /// On the leader, waits while too many of an account's changes are not applied. A request of a
     /// few bytes proposes a whole configuration.
@@ -49,6 +51,10 @@ impl Cluster {
         &self,
         decide: impl FnOnce(&Table) -> Result<Vec<Change>, ApiError>,
     ) -> Result<(), ApiError> {
+        self.decide_dyn(Box::new(decide))
+    }
+
+    fn decide_dyn(&self, decide: Decision<'_>) -> Result<(), ApiError> {
         let mut outcome = Err(errors::CLUSTER_NOT_LEADER);
         service::publish(&self.ctx.hub, self.node.endpoint(), |posts| {
             let _deciding = self.deciding.lock();
@@ -60,10 +66,7 @@ impl Cluster {
     }
 
     /// Runs a decision. Returns the term that it holds in, and its changes.
-    fn changes_of(
-        &self,
-        decide: impl FnOnce(&Table) -> Result<Vec<Change>, ApiError>,
-    ) -> Result<(u64, Vec<Change>), ApiError> {
+    fn changes_of(&self, decide: Decision<'_>) -> Result<(u64, Vec<Change>), ApiError> {
         let meta = self.node.meta.lock();
         let proposed = meta.proposed.as_ref().ok_or(errors::CLUSTER_NOT_LEADER)?;
         let changes = decide(&proposed.table)?;

@@ -4,13 +4,13 @@
 
 use super::Cluster;
 use crate::base::json;
+use crate::base::sorted::SortedMap;
 use crate::broker::Arrival;
 use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::table::Change;
 use crate::model::Time;
 use serde::Deserialize;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The age, in nanoseconds, from which a failed assignment is kept.
@@ -19,7 +19,7 @@ const NEW_NS: u64 = 5_000_000_000;
 
 /// How many servers could not create a new asset, by its creation time and group. Reports do not
 /// name their server.
-pub(super) type FailedCreations = BTreeMap<(i64, String), usize>;
+pub(super) type FailedCreations = SortedMap<(i64, String), usize>;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]

@@ -4,6 +4,7 @@
 use super::desired::Desired;
 use crate::base::json::{self, is_zero};
 use crate::base::limits::REMOVED_CONFIG_MAX;
+use crate::base::sorted::SortedMap;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::DeferredResponse;
 use crate::model::{
@@ -13,7 +14,6 @@ use crate::raft::wire::PeerId;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 /// The servers of a stream or consumer.
@@ -357,7 +357,7 @@ pub struct Assigned {
     /// The stream.
     pub stream: Arc<StreamAssignment>,
     /// Its consumers by name.
-    pub consumers: BTreeMap<String, Arc<ConsumerAssignment>>,
+    pub consumers: SortedMap<String, Arc<ConsumerAssignment>>,
 }
 
 impl Assigned {

@@ -11,6 +11,7 @@ use crate::base::limits::{
     MAX_CONFIG_NAMES, MAX_CONFIG_SUBJECT, MAX_CONFIG_SUBJECTS, MAX_CONFIG_TOKENS,
     MAX_ORIGIN_TRANSFORMS, MAX_WILDCARD_LAYOUTS,
 };
+use crate::base::sorted::SortedSet;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{
     ConsumerConfig, ExternalStream, Placement, RePublish, StreamConfig, StreamConsumerSource,
@@ -18,7 +19,6 @@ use crate::model::{
 };
 use crate::wire::subject::{WILDCARD, token_count, tokens};
 use serde::Serialize;
-use std::collections::BTreeSet;
 
 /// The subjects of one configuration or request, counted so far.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ struct Extent {
     subjects: usize,
     tokens: usize,
     /// The positions of `*` in a subject, for each arrangement.
-    layouts: BTreeSet<Vec<usize>>,
+    layouts: SortedSet<Vec<usize>>,
 }
 
 impl Extent {

@@ -3,9 +3,9 @@
 //! The stem of a subject is its tokens before the first wildcard. Two subjects can only overlap if
 //! the stem of one begins with that of the other.
 
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::model::StreamConfig;
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, WILDCARD, tokens};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Clients choose the subjects, so the index takes only this many of a stream. One with more has the
@@ -15,16 +15,16 @@ const STEMS_MAX: usize = 32;
 const STEM_LEN_MAX: usize = 128;
 
 /// Keys, each with the name of a stream.
-type Index = BTreeSet<(Arc<[u8]>, Arc<str>)>;
+type Index = SortedSet<(Arc<[u8]>, Arc<str>)>;
 
 /// The configurations of an account's streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
-    by_name: BTreeMap<Arc<str>, Arc<StreamConfig>>,
+    by_name: SortedMap<Arc<str>, Arc<StreamConfig>>,
     by_stem: Index,
     by_origin: Index,
     /// The streams that are being created. Checks count them, and lists leave them out.
-    pending: BTreeSet<Arc<str>>,
+    pending: SortedSet<Arc<str>>,
 }
 
 impl Catalog {
@@ -73,7 +73,7 @@ impl Catalog {
 
     /// The streams that may overlap one of these subjects, by name.
     pub fn candidates(&self, subjects: &[String]) -> impl Iterator<Item = &Arc<StreamConfig>> {
-        let mut names = BTreeSet::new();
+        let mut names = SortedSet::new();
         for stem in stems(subjects) {
             let longer =
                 from(&self.by_stem, &stem).take_while(|(other, _)| other.starts_with(&stem));
@@ -111,7 +111,7 @@ fn origin(config: &StreamConfig) -> Option<Arc<[u8]>> {
     config.mirror.as_ref().map(|mirror| mirror.name.as_bytes().into())
 }
 
-fn stems(subjects: &[String]) -> BTreeSet<Arc<[u8]>> {
+fn stems(subjects: &[String]) -> SortedSet<Arc<[u8]>> {
     if subjects.len() > STEMS_MAX {
         return [Arc::default()].into();
     }

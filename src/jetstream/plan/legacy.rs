@@ -7,6 +7,7 @@ use super::assignment::{ConsumerAssignment, RaftGroup, StreamAssignment, consume
 use super::desired::{Desired, among, union, without};
 use super::planner::Planner;
 use super::table::{Change, Table};
+use crate::base::sorted::Sort as _;
 use std::sync::Arc;
 
 impl RaftGroup {
@@ -178,7 +179,7 @@ impl Planner {
         let mut target = union(&among(&group.peers, &desired.peers), &desired.peers);
         if desired.scale_down {
             // A server that was killed does not count as offline for minutes.
-            target.sort_by_cached_key(|peer| {
+            target.order_by_cached_key(|peer| {
                 self.peers.all_offline([peer])
                     || !self.responsive.iter().any(|id| id.0 == peer.as_bytes())
             });

@@ -2,8 +2,8 @@
 //! requests.
 
 use super::assignment::StreamAssignment;
+use crate::base::sorted::SortedMap;
 use crate::model::StorageType;
-use std::collections::BTreeMap;
 
 /// The streams of a server, counted where they are heading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Load {
 
 /// The loads of all servers, by peer id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Loads(BTreeMap<String, Load>);
+pub struct Loads(SortedMap<String, Load>);
 
 impl Loads {
     /// The load of a server.

@@ -5,7 +5,7 @@ use super::lifecycle::Lifecycle;
 use super::table::{Change, Table};
 use super::table_lease::TableLease;
 use crate::base::limits::{PROPOSAL_COST, UNAPPLIED_BYTES_MAX};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::base::sorted::{SortedMap, SortedSet};
 use std::sync::Arc;
 
 /// The table, and what the leader has proposed for it.
@@ -21,7 +21,7 @@ pub struct MetaState {
     /// Where the latest leader's log ended when this server first heard it, until that is applied.
     pub leader_at: Option<u64>,
     /// The times of creation of the streams that tables have had before the confirmed one.
-    pub earlier: BTreeSet<i64>,
+    pub earlier: SortedSet<i64>,
     /// The log was empty at the start, so it says nothing about the streams in the store.
     pub is_blank: bool,
     /// This server has run on the store before, and left the log in doubt. A power cut may then have
@@ -30,7 +30,7 @@ pub struct MetaState {
     /// The last entry that removed this server came while it was live.
     pub is_removal_new: bool,
     /// Streams that replayed entries deleted, with their accounts.
-    pub deleted: BTreeSet<(String, String)>,
+    pub deleted: SortedSet<(String, String)>,
 }
 
 /// The table as it will be when all proposals are committed.
@@ -45,9 +45,9 @@ pub struct Proposed {
 #[derive(Debug, Default)]
 pub struct Unapplied {
     /// The account and cost of each, by index.
-    entries: BTreeMap<u64, (String, usize)>,
+    entries: SortedMap<u64, (String, usize)>,
     /// The sum of the costs, by account.
-    bytes: BTreeMap<String, usize>,
+    bytes: SortedMap<String, usize>,
 }
 
 impl Unapplied {

@@ -7,11 +7,11 @@ use super::desired::{among, without};
 use super::placement::Placer;
 use super::planner::Planner;
 use super::table::Table;
+use crate::base::sorted::SortedSet;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{RetentionPolicy, StreamConfig};
 use serde::Deserialize;
-use std::collections::BTreeSet;
 
 /// Moves a stream off a server.
 #[derive(Default, Deserialize)]
@@ -132,7 +132,7 @@ impl Planner {
         let old = [old.ok_or(errors::CLUSTER_PEER_NOT_MEMBER)?];
         let mut config = StreamConfig::clone(&stream.config);
         config.placement.get_or_insert_default().tags.extend(request.tags);
-        let others: BTreeSet<_> = self
+        let others: SortedSet<_> = self
             .peers
             .all()
             .into_iter()

@@ -2,11 +2,11 @@
 //! they are, and requests about them are answered with the reason.
 
 use super::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::metadata::{self, Metadata};
 use crate::model::{ConsumerConfig, StreamConfig};
 use crate::wire::json::Decoder;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A stream that cannot run here.
@@ -17,7 +17,7 @@ pub struct Offline {
     /// Why the stream cannot run.
     pub reason: String,
     /// Its consumers that cannot run here either, and why.
-    pub consumers: BTreeMap<String, String>,
+    pub consumers: SortedMap<String, String>,
 }
 
 impl Offline {
@@ -52,7 +52,7 @@ impl Offline {
     pub fn new(
         config: Arc<StreamConfig>,
         own: Option<String>,
-        consumers: BTreeMap<String, String>,
+        consumers: SortedMap<String, String>,
     ) -> Option<Self> {
         let stopped = |name: &String| format!("stopped - unsupported consumer {name:?}");
         let reason = own.or_else(|| consumers.keys().next().map(stopped))?;

@@ -3,9 +3,9 @@
 use super::assignment::RaftGroup;
 use super::extensions::SERVER_KEY;
 use crate::base::json;
+use crate::base::sorted::SortedMap;
 use crate::raft::wire::PeerId;
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A server that publishes no statistics for so long is offline.
@@ -88,7 +88,7 @@ struct Server {
     tags: Vec<String>,
     jetstream: bool,
     flags: u64,
-    metadata: BTreeMap<String, String>,
+    metadata: SortedMap<String, String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -120,12 +120,12 @@ struct Stats {
 
 /// All known servers.
 #[derive(Clone, Debug)]
-pub struct Peers(BTreeMap<PeerId, Peer>);
+pub struct Peers(SortedMap<PeerId, Peer>);
 
 impl Peers {
     /// Creates the set with only this server.
     pub fn new(own: Peer) -> Self {
-        let all = BTreeMap::from([(PeerId::of_server(&own.name), own)]);
+        let all = SortedMap::from([(PeerId::of_server(&own.name), own)]);
         Self(all)
     }
 

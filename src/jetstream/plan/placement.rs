@@ -5,11 +5,11 @@ use super::loads::Load;
 use super::peers::{Peer, PeerCapacity, Peers};
 use super::table::Table;
 use crate::base::Rng;
+use crate::base::sorted::{Sort as _, SortedSet};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{StorageType, StreamConfig};
 use crate::raft::wire::PeerId;
-use std::collections::BTreeSet;
 
 /// Servers with this tag get no streams.
 const EXCLUDED: &str = "!jetstream";
@@ -23,8 +23,8 @@ struct Rejections {
     unique: bool,
     misc: bool,
     no_jetstream: bool,
-    missing: BTreeSet<String>,
-    forbidden: BTreeSet<String>,
+    missing: SortedSet<String>,
+    forbidden: SortedSet<String>,
 }
 
 impl Rejections {
@@ -229,7 +229,7 @@ impl Placer<'_> {
         let tags = config.placement.as_ref().map_or(&[][..], |placement| &placement.tags);
         let named = tags.iter().any(|tag| tag.trim_start_matches('!').starts_with(self.unique_tag));
         let unique = Some(self.unique_tag).filter(|tag| !tag.is_empty() && !named);
-        let mut taken = BTreeSet::new();
+        let mut taken = SortedSet::new();
         let of = |peer: &Peer| {
             let tag = unique.and_then(|prefix| peer.tags.iter().find(|t| t.starts_with(prefix)));
             tag.cloned()
@@ -240,7 +240,7 @@ impl Placer<'_> {
         let mut members = self.members.to_vec();
         shuffle(&mut members, rng);
         // A server that is up gets its unique tag before one that is not.
-        members.sort_by_cached_key(|id| {
+        members.order_by_cached_key(|id| {
             (self.peers.get(*id).is_none_or(|peer| peer.offline), self.unreachable.contains(id))
         });
         let mut found = Vec::new();
@@ -292,11 +292,11 @@ impl Placer<'_> {
             reasons.offline |= found.len() >= missing;
             return None;
         }
-        found.sort_by_key(|one| (std::cmp::Reverse(one.free), one.load.streams));
+        found.order_by_key(|one| (std::cmp::Reverse(one.free), one.load.streams));
         if wanted > 1 {
-            found.sort_by_key(|one| one.load.replicated);
+            found.order_by_key(|one| one.load.replicated);
         }
-        found.sort_by_key(|one| (one.offline, one.unreachable));
+        found.order_by_key(|one| (one.offline, one.unreachable));
         let new = found.iter().take(missing).map(|one| one.id.to_string());
         Some(existing.iter().cloned().chain(new).collect())
     }

@@ -6,6 +6,7 @@ use super::peers::Peers;
 use super::placement::{Placer, group_name, shuffle};
 use super::table::Table;
 use crate::base::Rng;
+use crate::base::sorted::Sort as _;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{ConsumerConfig, StorageType, Time};
 use crate::raft::wire::PeerId;
@@ -83,7 +84,7 @@ impl Planner {
         let mut peers = stream.group.peers.clone();
         shuffle(&mut peers, rng);
         self.placer(table, |placer| {
-            peers.sort_by_cached_key(|peer| {
+            peers.order_by_cached_key(|peer| {
                 let is_leaving = !stream.consumer_hosts().contains(peer);
                 (is_down(peer), is_empty(peer), placer.is_unreachable(peer), is_leaving)
             });

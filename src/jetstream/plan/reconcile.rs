@@ -12,6 +12,7 @@ use super::planner::Planner;
 use super::table::{Change, Table};
 use super::table_size;
 use crate::base::limits::REMAPPED_BYTES_MAX;
+use crate::base::sorted::Sort as _;
 use crate::model::{ConsumerConfig, StreamConfig};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -143,7 +144,7 @@ impl Planner {
         }
         let (mut stamp, mut spare) = (self.stamp(), without(&hosts, &peers));
         shuffle(&mut spare, &mut stamp.rng);
-        spare.sort_by_cached_key(|peer| {
+        spare.order_by_cached_key(|peer| {
             (
                 self.peers.all_offline([peer]),
                 !before.peers.contains(peer),

@@ -6,13 +6,13 @@ use super::catalog::Catalog;
 use super::loads::{Load, Loads};
 use super::table_size::{self, TableSize};
 use crate::base::json;
+use crate::base::sorted::SortedMap;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::ApiError;
 use crate::model::Time;
 use crate::store::s2_stream::Unpacker;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
 
@@ -102,8 +102,8 @@ impl Change {
 /// The streams of all accounts.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    streams: BTreeMap<String, BTreeMap<String, Assigned>>,
-    catalogs: BTreeMap<String, Arc<Catalog>>,
+    streams: SortedMap<String, SortedMap<String, Assigned>>,
+    catalogs: SortedMap<String, Arc<Catalog>>,
     loads: Loads,
     size: TableSize,
 }
@@ -142,12 +142,12 @@ impl Table {
 
     /// The streams of an account, by name.
     pub fn of_account(&self, account: &str) -> impl Iterator<Item = &Assigned> {
-        self.streams.get(account).into_iter().flat_map(BTreeMap::values)
+        self.streams.get(account).into_iter().flat_map(SortedMap::values)
     }
 
     /// All streams.
     pub fn all(&self) -> impl Iterator<Item = &Assigned> {
-        self.streams.values().flat_map(BTreeMap::values)
+        self.streams.values().flat_map(SortedMap::values)
     }
 
     /// The groups of all streams and consumers.
@@ -261,7 +261,7 @@ impl Table {
                     }
                     None if matches!(change, Change::StreamUpdate(_)) => return,
                     None => {
-                        let new = Assigned { stream: stream.clone(), consumers: BTreeMap::new() };
+                        let new = Assigned { stream: stream.clone(), consumers: SortedMap::new() };
                         streams.insert(name.to_owned(), new);
                     }
                 }

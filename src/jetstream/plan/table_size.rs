@@ -4,11 +4,11 @@ use super::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
 use super::bounds;
 use super::table::Change;
 use crate::base::limits::{MAX_ACCOUNT_ASSIGNMENT_BYTES, MAX_ASSIGNMENT_BYTES, PROPOSAL_COST};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::ConsumerState;
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// About what an assignment takes in a snapshot besides its configuration, bytes.
@@ -74,15 +74,15 @@ pub fn filter_tokens<'a>(consumers: impl IntoIterator<Item = &'a Arc<ConsumerAss
 /// The bytes of the assignments, by account and in all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSize {
-    accounts: BTreeMap<String, i64>,
+    accounts: SortedMap<String, i64>,
     /// Restores on several servers can take an account beyond its limit. That excess is left out
     /// here, so that it takes no room from others.
     total: i64,
     /// The [`filter_tokens`] of each account that has any.
-    tokens: BTreeMap<String, i64>,
+    tokens: SortedMap<String, i64>,
 }
 
-fn add_to(sums: &mut BTreeMap<String, i64>, account: &str, growth: i64) {
+fn add_to(sums: &mut SortedMap<String, i64>, account: &str, growth: i64) {
     let sum = sums.entry(account.to_owned()).or_default();
     *sum += growth;
     if *sum == 0 {

@@ -4,6 +4,7 @@ use super::Stream;
 use super::configure::remove_folder;
 use super::transfers::Transfers;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::tasks::for_each_in_parallel;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::common::account::AccountContext;
@@ -14,7 +15,6 @@ use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::plan::offline::Offline;
 use crate::model::StreamConfig;
 use crate::store::file::layout;
-use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
@@ -26,9 +26,9 @@ pub struct JsAccount {
     node: Weak<Node>,
     /// Restores and snapshots that are under way.
     pub transfers: Transfers,
-    streams: Mutex<BTreeMap<String, Arc<Stream>>>,
+    streams: Mutex<SortedMap<String, Arc<Stream>>>,
     /// Each with the bytes that it counts as.
-    pub(super) offline: Mutex<BTreeMap<String, (Offline, i64)>>,
+    pub(super) offline: Mutex<SortedMap<String, (Offline, i64)>>,
     /// The configurations of both. It changes under the lock of `streams`.
     catalog: Mutex<Arc<Catalog>>,
     is_running: Mutex<bool>,
@@ -62,8 +62,8 @@ impl JsAccount {
             shared,
             node: node.map(Arc::downgrade).unwrap_or_default(),
             transfers: Transfers::default(),
-            streams: Mutex::new(Rank::Streams, BTreeMap::new()),
-            offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            streams: Mutex::new(Rank::Streams, SortedMap::new()),
+            offline: Mutex::new(Rank::Leaf, SortedMap::new()),
             catalog: Mutex::new(Rank::Leaf, Arc::default()),
             is_running: Mutex::new(Rank::Creating, true),
         })
@@ -160,7 +160,7 @@ impl JsAccount {
     fn change<R>(
         &self,
         name: &str,
-        change: impl FnOnce(&mut BTreeMap<String, Arc<Stream>>) -> R,
+        change: impl FnOnce(&mut SortedMap<String, Arc<Stream>>) -> R,
     ) -> R {
         let mut streams = self.streams.lock();
         let outcome = change(&mut streams);

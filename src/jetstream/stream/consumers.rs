@@ -1,14 +1,13 @@
 //! The consumers of a stream, as far as it needs to know them.
 
 use super::{Stream, retention};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
 use crate::model::{ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::store::file::{consumer_store, layout};
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +16,7 @@ use std::sync::atomic::Ordering;
 const NAME_LEN: usize = 8;
 
 /// A consumer as its stream sees it.
-pub trait StreamConsumer: Any + Debug + Send + Sync {
+pub trait StreamConsumer: Any + Send + Sync {
     /// Its id among the stream's readers.
     fn id(&self) -> u64;
     /// Its name.
@@ -51,14 +50,16 @@ pub trait StreamConsumer: Any + Debug + Send + Sync {
     fn delete(&self) -> Result<(), ApiError>;
 }
 
+crate::base::debug_by_name!(StreamConsumer);
+
 /// The consumers of a stream.
 #[derive(Debug, Default)]
 pub(super) struct Attached {
-    by_name: BTreeMap<Box<str>, Arc<dyn StreamConsumer>>,
+    by_name: SortedMap<Box<str>, Arc<dyn StreamConsumer>>,
     /// The names of those of mirrors and sources, so that counting the others locks no consumer.
-    direct: BTreeSet<Box<str>>,
+    direct: SortedSet<Box<str>>,
     /// The names of those whose folders wait for their first sync.
-    pub(super) unsynced: BTreeSet<Box<str>>,
+    pub(super) unsynced: SortedSet<Box<str>>,
 }
 
 impl Attached {

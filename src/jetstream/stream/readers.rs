@@ -7,11 +7,11 @@
 use super::StreamConsumer;
 use super::filter_index::FilterIndex;
 use super::removals::{Removals, gone};
+use crate::base::sorted::SortedMap;
 use crate::broker::{Posts, Work};
 use crate::jetstream::plan::consumer_config;
 use crate::model::ConsumerConfig;
 use crate::store::stream::StreamStore;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Up to this many sleepers are all woken, which is cheaper than looking up the subjects of a
@@ -27,10 +27,10 @@ pub struct Readers {
     /// Grows whenever a consumer is added, updated or removed.
     pub(super) version: u64,
     /// Each consumer with the configuration whose filters are indexed.
-    by_id: BTreeMap<u64, (Arc<dyn StreamConsumer>, Arc<ConsumerConfig>)>,
+    by_id: SortedMap<u64, (Arc<dyn StreamConsumer>, Arc<ConsumerConfig>)>,
     /// Their ids by filter.
     pub(super) by_filter: FilterIndex,
-    asleep: BTreeMap<u64, Arc<dyn Work>>,
+    asleep: SortedMap<u64, Arc<dyn Work>>,
     change: Change,
 }
 

@@ -1,12 +1,12 @@
 //! Updates the configuration of a running stream.
 
 use super::{Stream, retention};
+use crate::base::sorted::SortedSet;
 use crate::broker::Subscription;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::stream_config;
 use crate::model::StreamConfig;
 use crate::store::stream::Effects;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Stream {
@@ -66,7 +66,7 @@ impl Stream {
     pub(super) fn subscribe(&self, subjects: &[String]) {
         let Some(account) = self.account.upgrade() else { return };
         let (endpoint, seed) = (self.endpoint(), self.ctx.hub.seed);
-        let wanted: BTreeSet<_> = subjects.iter().map(String::as_bytes).collect();
+        let wanted: SortedSet<_> = subjects.iter().map(String::as_bytes).collect();
         for sub in endpoint.subs() {
             let stays = wanted.contains(sub.subject()) && !sub.is_withdrawn();
             if !stays && endpoint.remove_sub(seed, &sub) {

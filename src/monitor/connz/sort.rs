@@ -1,5 +1,6 @@
 //! The order of connections.
 
+use crate::base::sorted::Sort as _;
 use crate::conn::client::Snapshot;
 use crate::monitor::json::Time;
 use crate::monitor::reply::Refusal;
@@ -55,21 +56,21 @@ impl SortBy {
     }
 
     pub fn sort(self, connections: &mut [Arc<Snapshot>], now: Time) {
-        connections.sort_by_key(|s| s.cid);
+        connections.order_by_key(|s| s.cid);
         match self {
             Self::Cid => {}
-            Self::Subs => connections.sort_by_key(|s| Reverse(s.num_subs)),
-            Self::Pending => connections.sort_by_key(|s| Reverse(s.pending)),
-            Self::OutMsgs => connections.sort_by_key(|s| Reverse(s.out_msgs)),
-            Self::InMsgs => connections.sort_by_key(|s| Reverse(s.in_msgs)),
-            Self::OutBytes => connections.sort_by_key(|s| Reverse(s.out_bytes)),
-            Self::InBytes => connections.sort_by_key(|s| Reverse(s.in_bytes)),
-            Self::Last => connections.sort_by_key(|s| Reverse(s.last_activity_ns)),
-            Self::Idle => connections.sort_by_key(|s| s.last_activity_ns),
-            Self::Uptime => connections.sort_by_key(|s| s.stop_ns.unwrap_or(now.0) - s.start_ns),
-            Self::Stop => connections.sort_by_key(|s| Reverse(s.stop_ns)),
-            Self::Reason => connections.sort_by_key(|s| s.reason.map(|r| r.as_str())),
-            Self::Rtt => connections.sort_by_key(|s| Reverse(s.rtt)),
+            Self::Subs => connections.order_by_key(|s| Reverse(s.num_subs)),
+            Self::Pending => connections.order_by_key(|s| Reverse(s.pending)),
+            Self::OutMsgs => connections.order_by_key(|s| Reverse(s.out_msgs)),
+            Self::InMsgs => connections.order_by_key(|s| Reverse(s.in_msgs)),
+            Self::OutBytes => connections.order_by_key(|s| Reverse(s.out_bytes)),
+            Self::InBytes => connections.order_by_key(|s| Reverse(s.in_bytes)),
+            Self::Last => connections.order_by_key(|s| Reverse(s.last_activity_ns)),
+            Self::Idle => connections.order_by_key(|s| s.last_activity_ns),
+            Self::Uptime => connections.order_by_key(|s| s.stop_ns.unwrap_or(now.0) - s.start_ns),
+            Self::Stop => connections.order_by_key(|s| Reverse(s.stop_ns)),
+            Self::Reason => connections.order_by_key(|s| s.reason.map(|r| r.as_str())),
+            Self::Rtt => connections.order_by_key(|s| Reverse(s.rtt)),
         }
     }
 }

@@ -2,12 +2,12 @@
 //! stream or consumer, and none while the text is written.
 
 use super::text::{Labels, Rows};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::consumer::{Consumer, Figures, StreamExt};
 use crate::jetstream::stream::sourcing::SourceInfo;
 use crate::jetstream::stream::{Stream, StreamExtInfo};
 use crate::jetstream::{JetStream, JsAccount};
 use crate::model::{StreamConfig, StreamState};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What JetStream has on this server.
@@ -83,7 +83,7 @@ impl StreamFigures {
     /// A row for the mirror's origin or each source. A stream may have one source several times,
     /// with different filters; those with the same labels become one row.
     pub fn origin_rows(&self, labels: impl Fn(&SourceInfo) -> Labels) -> Rows<Origins> {
-        let mut rows = BTreeMap::new();
+        let mut rows = SortedMap::new();
         for origin in &self.origins {
             let row = rows.entry(labels(origin)).or_insert(Origins { lag: 0, active_ns: 0 });
             row.lag = row.lag.saturating_add(origin.lag);

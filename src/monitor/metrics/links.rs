@@ -4,9 +4,9 @@
 //! sum of their counters would fall whenever one of them closes.
 
 use super::text::{Labels, Rows, Text, shortened};
+use crate::base::sorted::SortedMap;
 use crate::conn::peer::Link;
 use crate::monitor::Monitor;
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 pub fn write(monitor: &Monitor, text: &mut Text) {
@@ -44,7 +44,7 @@ fn reached_clusters<'a>(
     let connected = links.iter().filter(|link| link.is_outbound).map(|link| (&*link.name, true));
     let all = configured.map(|name| (name, false)).chain(connected);
     let labelled = |(name, is_up)| (Labels::new(&[("gateway", shortened(name))]), is_up);
-    let rows: Rows<_> = all.map(labelled).collect::<BTreeMap<_, _>>().into_iter().collect();
+    let rows: Rows<_> = all.map(labelled).collect::<SortedMap<_, _>>().into_iter().collect();
     let help = "1 if this server has its outbound connection to that cluster.";
     text.table(&rows).gauge("nats_gateway_connected", help, |is_up| *is_up);
 }

@@ -3,11 +3,11 @@
 
 use super::assets::Assets;
 use super::text::{Labels, Rows, Text};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::events::PeerInfo;
 use crate::jetstream::group::{Group, Status};
 use crate::jetstream::meta::Cluster;
-use std::collections::BTreeMap;
 
 pub fn write(assets: &Assets, text: &mut Text) {
     let ctx = assets.jetstream.context();
@@ -44,7 +44,7 @@ fn meta_followers(cluster: &Cluster, status: &Status) -> Option<Vec<PeerInfo>> {
 struct Groups {
     members: Rows<Status>,
     /// A map, so that the series stay unique whatever names the servers claim.
-    followers: BTreeMap<Labels, PeerInfo>,
+    followers: SortedMap<Labels, PeerInfo>,
 }
 
 impl Groups {

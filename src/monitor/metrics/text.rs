@@ -149,7 +149,7 @@ impl Text {
             let (counts, mut all) = (histogram.counts(), 0);
             let mut sample = |end: &str, labels: Labels, value: Value| {
                 let (head, name) = (std::mem::take(&mut head), format!("{name}_{end}"));
-                self.add(head, name, Arc::new([labels]), std::iter::once(value));
+                self.add(head, name, Arc::new([labels]), &mut std::iter::once(value));
             };
             let bounds = BOUNDS_US.iter().map(|us| seconds(*us).to_string());
             for (bound, more) in bounds.chain(["+Inf".to_owned()]).zip(counts.buckets) {
@@ -181,7 +181,7 @@ impl Text {
         head: String,
         name: String,
         labels: Arc<[Labels]>,
-        all: impl Iterator<Item = Value>,
+        all: &mut dyn Iterator<Item = Value>,
     ) {
         let (mut values, mut len) = (String::new(), 0);
         for (labels, value) in labels.iter().zip(all) {
@@ -260,8 +260,8 @@ impl<'a, T> Table<'a, T> {
 
     fn family(&mut self, name: &str, metric: &str, help: &str, value: &dyn Fn(&'a T) -> Value) {
         let name = [self.prefix, name].concat();
-        let values = self.rows.iter().map(|(_, row)| value(row));
-        self.text.add(head(&name, metric, help), name, self.labels.clone(), values);
+        let mut values = self.rows.iter().map(|(_, row)| value(row));
+        self.text.add(head(&name, metric, help), name, self.labels.clone(), &mut values);
     }
 }
 

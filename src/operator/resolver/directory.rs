@@ -8,9 +8,9 @@ use crate::auth::nkey::PublicKey;
 use crate::base::Env;
 use crate::base::fs::reason;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::config::operator::DirResolver;
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -79,10 +79,10 @@ struct Item {
 
 #[derive(Debug, Default)]
 struct Index {
-    items: BTreeMap<String, Item>,
+    items: SortedMap<String, Item>,
     uses: u64,
     /// Accounts that were deleted, and not stored again.
-    deleted: BTreeSet<String>,
+    deleted: SortedSet<String>,
 }
 
 /// A directory of JWTs.
@@ -134,7 +134,7 @@ impl Directory {
     ///
     /// # Errors
     /// If it cannot be read.
-    pub fn reload(&self, env: &Env) -> Result<BTreeSet<String>, StoreError> {
+    pub fn reload(&self, env: &Env) -> Result<SortedSet<String>, StoreError> {
         let files = env.fs().read_dir(&self.path).map_err(disk("open", &self.path))?;
         let mut index = Index::default();
         for file in files {

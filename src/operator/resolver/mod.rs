@@ -6,10 +6,11 @@ mod web;
 use crate::auth::claims::{self, Account};
 use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedSet;
 use crate::config::operator::{OperatorOptions, Resolver as Wanted};
 use arc_swap::ArcSwap;
 use directory::{Directory, StoreError};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use web::Web;
 
@@ -152,13 +153,13 @@ impl Resolver {
         &self,
         env: &Env,
         options: &OperatorOptions,
-    ) -> Result<BTreeSet<String>, FetchError> {
+    ) -> Result<SortedSet<String>, FetchError> {
         if let (Self::Web(web), Some(Wanted::Url(url))) = (self, &options.resolver) {
             web.store(Arc::new(Web::new(url, options.resolver_tls.clone())));
         }
         let changed = match self {
             Self::Directory(directory) => directory.reload(env)?,
-            _ => BTreeSet::new(),
+            _ => SortedSet::new(),
         };
         self.preload(env, options)?;
         Ok(changed)

@@ -7,9 +7,9 @@ use super::{
     Action, CAMPAIGN_TIMEOUT, Core, ELECTION_TIMEOUT, LOST_QUORUM, Position, Role, SILENCE,
 };
 use crate::base::Mono;
+use crate::base::sorted::SortedSet;
 use crate::raft::wire::{NUMBER_MAX, PeerId, PreVoteResponse, Verdict, VoteRequest, VoteResponse};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The interval between repeated [`Action::QuorumLost`] reports.
@@ -120,7 +120,8 @@ impl Core {
         (self.overrun, self.ahead) = (false, false);
         self.set_leader(None);
         let again = if self.had_leader { Mono(u64::MAX) } else { now.after(ASK_AGAIN) };
-        let (votes, doubtful, awaited) = (BTreeSet::new(), BTreeSet::new(), self.assigned.clone());
+        let (votes, doubtful, awaited) =
+            (SortedSet::new(), SortedSet::new(), self.assigned.clone());
         self.role = Role::Candidate { votes, doubtful, awaited, again };
         self.reset_election(now, ELECTION_TIMEOUT);
         self.save_vote();
@@ -245,8 +246,8 @@ impl Core {
         }
         // A unanimous vote proves that no log is ahead of this one.
         if votes.len() >= quorum || votes.len() + doubtful.len() >= size && awaited.is_empty() {
-            let voters: Vec<PeerId> = votes.union(doubtful).copied().collect();
-            self.lead(now, &voters);
+            let voters: SortedSet<PeerId> = votes.iter().chain(&*doubtful).copied().collect();
+            self.lead(now, &Vec::from_iter(voters));
         }
     }
 }

@@ -6,12 +6,13 @@
 use super::{Action, BACKLOG_MAX, Core, HEARTBEAT, LOST_QUORUM, Position, Role, TIMER_GRID};
 use crate::base::Mono;
 use crate::base::limits::MAX_REPLICATED_BYTES;
+use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::raft::wire::{
     AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, NUMBER_MAX, PeerId,
 };
 use bytes::Bytes;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// With entries in flight, the longest wait for the next append entry to carry a new commit index
@@ -47,7 +48,7 @@ pub struct Leading {
     /// The index of this term's first entry. Once the owner has processed it, it has processed all
     /// entries of earlier leaders.
     first: u64,
-    catch_ups: BTreeMap<PeerId, Sending>,
+    catch_ups: SortedMap<PeerId, Sending>,
     rounds: VecDeque<Round>,
     rounds_so_far: u64,
 }
@@ -67,7 +68,7 @@ struct Sending {
 struct Round {
     id: u64,
     index: u64,
-    confirmed: BTreeSet<PeerId>,
+    confirmed: SortedSet<PeerId>,
 }
 
 impl Leading {
@@ -135,7 +136,7 @@ impl Core {
         }
         leading.rounds_so_far += 1;
         let id = leading.rounds_so_far;
-        leading.rounds.push_back(Round { id, index: commit, confirmed: BTreeSet::new() });
+        leading.rounds.push_back(Round { id, index: commit, confirmed: SortedSet::new() });
         self.publish(now, AppendEntry::heartbeat(self.header()), Some(id));
         self.end_rounds();
         Ok(id)
@@ -235,7 +236,7 @@ impl Core {
             appended: now,
             quorum_check: now.after(LOST_QUORUM),
             first: self.last().index + 1,
-            catch_ups: BTreeMap::new(),
+            catch_ups: SortedMap::new(),
             rounds: VecDeque::new(),
             rounds_so_far: 0,
         });
@@ -246,7 +247,7 @@ impl Core {
         let mut state = self.members.state().clone();
         if state.peers.len() < self.members.size() {
             state.peers.extend(voters);
-            state.peers.sort_unstable();
+            state.peers.order();
             state.peers.dedup();
         }
         let mut first = Batch::of(EntryKind::PeerState, &state.encode());
@@ -351,8 +352,8 @@ impl Core {
             contact => contact.map_or(0, |contact| contact.matched),
         };
         let mut stored: SmallVec<[u64; 8]> = self.members.peers().iter().map(stored).collect();
-        stored.sort_unstable_by(|a, b| b.cmp(a));
-        let Some(&index) = stored.get(self.members.quorum() - 1) else { return };
+        stored.sort_unstable();
+        let Some(&index) = stored.iter().nth_back(self.members.quorum() - 1) else { return };
         if index <= self.commit || self.terms.at(index) != Some(self.term) {
             return;
         }

@@ -4,6 +4,7 @@
 //! be truncated, so the committed members and the pending changes are kept apart.
 
 use crate::base::Mono;
+use crate::base::sorted::Sort as _;
 use crate::raft::wire::{Entry, EntryKind, Extension, PeerId, PeerState};
 use std::collections::VecDeque;
 
@@ -35,7 +36,7 @@ impl Change {
         match self {
             Self::Set(new) => {
                 state.clone_from(new);
-                state.peers.sort_unstable();
+                state.peers.order();
                 state.peers.dedup();
                 return;
             }
@@ -89,7 +90,7 @@ pub struct Members {
 impl Members {
     /// The members as they were saved.
     pub fn new(mut committed: PeerState) -> Self {
-        committed.peers.sort_unstable();
+        committed.peers.order();
         committed.peers.dedup();
         Self { current: committed.clone(), committed, pending: VecDeque::new(), rescue: None }
     }

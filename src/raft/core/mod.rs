@@ -51,6 +51,7 @@ pub use quiet::BEAT_TIMEOUT;
 pub use snapshots::{Checkpoint, SnapshotError};
 pub use terms::{Position, Terms};
 
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::{Mono, Rng};
 use crate::raft::wire::{AppendEntry, PeerId, PeerState};
 use bytes::Bytes;
@@ -58,7 +59,6 @@ use follower::Following;
 use leader::Leading;
 use members::{Change, Members};
 use pre_vote::PreVote;
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 use term_query::TermQuery;
@@ -144,8 +144,8 @@ struct Contact {
 enum Role {
     Follower(Following),
     Candidate {
-        votes: BTreeSet<PeerId>,
-        doubtful: BTreeSet<PeerId>,
+        votes: SortedSet<PeerId>,
+        doubtful: SortedSet<PeerId>,
         /// The assigned peers that have not voted for it.
         awaited: Vec<PeerId>,
         /// When the vote request is repeated.
@@ -212,8 +212,8 @@ pub struct Core {
     assigned: Vec<PeerId>,
     managed: bool,
     observer: bool,
-    contacts: BTreeMap<PeerId, Contact>,
-    removed: BTreeMap<PeerId, Mono>,
+    contacts: SortedMap<PeerId, Contact>,
+    removed: SortedMap<PeerId, Mono>,
     /// When the group grew last.
     grown: Option<Mono>,
 
@@ -297,8 +297,8 @@ impl Core {
             assigned: Vec::new(),
             managed: start.managed,
             observer: start.observer || joining,
-            contacts: BTreeMap::new(),
-            removed: BTreeMap::new(),
+            contacts: SortedMap::new(),
+            removed: SortedMap::new(),
             grown: None,
             commit: base,
             released: base,

@@ -9,9 +9,9 @@
 
 use super::{Action, Core, HEARTBEAT, LOST_QUORUM, Position, Role};
 use crate::base::Mono;
+use crate::base::sorted::SortedSet;
 use crate::raft::wire::{PeerId, PreVoteResponse, Verdict, VoteRequest, VoteResponse};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A leader that was heard within this time is up. It is below the shortest election timeout.
@@ -40,7 +40,7 @@ enum Cause {
 pub struct PreVote {
     cause: Cause,
     /// Who has agreed since the last request; `None` if answers do not count.
-    agreed: Option<BTreeSet<PeerId>>,
+    agreed: Option<SortedSet<PeerId>>,
     /// When the next request is due.
     pub next: Mono,
     /// The pause before it, without its random part.
@@ -132,7 +132,7 @@ impl Core {
         pre_vote.pause = pause_max.min(2 * pre_vote.pause);
         pre_vote.next = self.random_time(now, (pre_vote.pause, 2 * pre_vote.pause));
         let asks = is_fit && !self.must_wait(now) && self.catching_up().is_none();
-        pre_vote.agreed = asks.then(|| BTreeSet::from([self.id]));
+        pre_vote.agreed = asks.then(|| SortedSet::from([self.id]));
         self.pre_vote = Some(pre_vote);
         if asks {
             self.request_votes(0);

@@ -7,8 +7,8 @@
 
 use super::{Action, Core};
 use crate::base::Mono;
+use crate::base::sorted::SortedMap;
 use crate::raft::wire::{PeerId, VoteRequest, VoteResponse};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The least time between two requests. The leader's messages trigger them.
@@ -18,7 +18,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, Default)]
 pub struct TermQuery {
     /// Who has answered, and whether its log is sound. Others may have lost their terms, too.
-    answers: BTreeMap<PeerId, bool>,
+    answers: SortedMap<PeerId, bool>,
     /// When the next request may leave.
     next: Mono,
     /// The term in which the log has matched the leader's. Only then are the members known.

@@ -8,6 +8,7 @@ use super::{Finding, files};
 use crate::base::Env;
 use crate::base::codec::Cursor;
 use crate::base::fs::Fs;
+use crate::base::sorted::Sort as _;
 use crate::raft::core::{Position, Snapshot};
 use crate::raft::wire::PeerState;
 use crate::store::file::files::{FileError, read_if_there};
@@ -71,7 +72,7 @@ fn all(fs: &dyn Fs, dir: &Path) -> Result<Vec<(Position, PathBuf)>, FileError> {
     };
     let mut found: Vec<_> =
         paths.into_iter().filter_map(|path| Some((end_of(&path)?, path))).collect();
-    found.sort_by(|a, b| b.cmp(a));
+    found.order_by(|a, b| b.cmp(a));
     Ok(found)
 }
 

@@ -35,8 +35,8 @@ use super::layout;
 use super::record::{Kind, append_skipped, append_tombstone};
 use super::recover::{self, Cause, Damage, Options, RecoverError, Recovered, Remedy};
 use crate::base::fs::{Fs, OpenMode};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::model::StoreCompression;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -189,7 +189,7 @@ fn sweep(fs: &dyn Fs, found: &Recovered) -> Result<(), FileError> {
     let paths = list(fs, &found.messages_dir)?.unwrap_or_default();
     let missing = |damage: &&Damage| matches!(damage.cause, Cause::Missing);
     let missing = found.damage.iter().filter(missing).map(|damage| &damage.file);
-    let blocks: BTreeSet<u32> =
+    let blocks: SortedSet<u32> =
         paths.iter().chain(missing).filter_map(|path| layout::block_index(path)).collect();
     let is_left = |path: &&PathBuf| {
         path.extension().is_some_and(|extension| LEFT.iter().any(|left| extension == *left))
@@ -248,7 +248,7 @@ impl Repair<'_, '_> {
         if has_lost_end || plans.values().any(|plan| plan.set_aside) {
             self.remove(&found.messages_dir.join(layout::INDEX))?;
         }
-        let mut blocks = BTreeMap::new();
+        let mut blocks = SortedMap::new();
         for (index, plan) in plans {
             let done = match plan {
                 Plan { set_aside: true, below, .. } => self.set_aside(index, below)?,
@@ -272,8 +272,8 @@ impl Repair<'_, '_> {
         done.collect()
     }
 
-    fn plans(&self) -> Result<BTreeMap<u32, Plan>, FileError> {
-        let mut plans: BTreeMap<u32, Plan> = BTreeMap::new();
+    fn plans(&self) -> Result<SortedMap<u32, Plan>, FileError> {
+        let mut plans: SortedMap<u32, Plan> = SortedMap::new();
         for damage in &self.found.damage {
             let Some(index) = layout::block_index(&damage.file) else { continue };
             match damage.remedy {

@@ -24,12 +24,12 @@ mod segment;
 mod writer;
 
 use crate::base::lock::Mutex;
+use crate::base::sorted::SortedMap;
 use crate::base::{Env, Mono};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
 use record::{Kind, Operation};
 use segment::Reader;
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -107,7 +107,7 @@ pub struct Wal {
     env: Env,
     options: Options,
     /// Held while space is reclaimed. Tells since when each segment has had dead records.
-    reclaiming: Mutex<BTreeMap<u32, Mono>>,
+    reclaiming: Mutex<SortedMap<u32, Mono>>,
     /// Held during a sync, so that the threads which wait share the next one.
     syncing: Mutex<()>,
     writer: Mutex<Writer>,

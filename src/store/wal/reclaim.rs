@@ -7,8 +7,8 @@ use super::Wal;
 use super::segment::{Reader, Segment};
 use super::writer::Writer;
 use crate::base::Mono;
+use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::store::file::files::FileError;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ impl Wal {
     fn last_to_retire(
         &self,
         writer: &Writer,
-        dead_since: &mut BTreeMap<u32, Mono>,
+        dead_since: &mut SortedMap<u32, Mono>,
         now: Mono,
     ) -> Option<u32> {
         let (index, end) = (&writer.index, writer.end());
@@ -88,11 +88,11 @@ impl Wal {
 
     /// Copies the live records of the sealed segments up to `last` to the end. Returns the segments in
     /// which one was damaged.
-    pub(super) fn copy_forward(&self, last: u32) -> Result<BTreeSet<u32>, FileError> {
-        let (mut live, mut damaged) = (Vec::new(), BTreeSet::new());
+    pub(super) fn copy_forward(&self, last: u32) -> Result<SortedSet<u32>, FileError> {
+        let (mut live, mut damaged) = (Vec::new(), SortedSet::new());
         let logs = self.writer.lock().index.logs();
         logs.into_iter().for_each(|log| self.writer.lock().index.collect(log, last, &mut live));
-        live.sort_unstable_by_key(|(at, _)| *at);
+        live.order_by_key(|(at, _)| *at);
         for records in live.chunk_by(|a, b| a.0.segment == b.0.segment) {
             let segment = self.writer.lock().segment_of(records[0].0)?;
             let mut reader = Reader::sequential(&segment);
@@ -111,12 +111,11 @@ impl Wal {
     /// Appends a mark that disowns the segments up to `last`, and returns them.
     pub(super) fn retire(&self, last: u32) -> Result<Vec<Arc<Segment>>, FileError> {
         let mut writer = self.writer.lock();
-        let kept = writer.sealed.split_off(&(last + 1));
-        let retired = std::mem::replace(&mut writer.sealed, kept);
-        retired.keys().for_each(|number| writer.index.retire(*number));
+        let retired = writer.sealed.remove_if(&mut |number, _| *number <= last);
+        retired.iter().for_each(|(number, _)| writer.index.retire(*number));
         writer.mark.first_segment = last + 1;
         writer.push_mark()?;
         writer.changed = writer.end();
-        Ok(retired.into_values().map(|(segment, _)| segment).collect())
+        Ok(retired.into_iter().map(|(_, (segment, _))| segment).collect())
     }
 }

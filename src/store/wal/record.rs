@@ -9,8 +9,8 @@
 
 use super::LogId;
 use crate::base::codec::Cursor;
+use crate::base::sorted::SortedSet;
 use crate::store::file::hash::{HASH_LEN, KeyedHash};
-use std::collections::BTreeSet;
 
 /// The length of a record without its body.
 pub const HEADER_LEN: usize = 36;
@@ -116,7 +116,7 @@ pub struct Mark {
     /// The end of the previous mark.
     pub since: Position,
     /// The logs with records since then.
-    pub writers: BTreeSet<LogId>,
+    pub writers: SortedSet<LogId>,
 }
 
 impl Mark {

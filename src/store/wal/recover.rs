@@ -14,8 +14,8 @@ use super::writer::Writer;
 use super::{LOSS, LogId, Loss, NAME, Options, Wal};
 use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::store::file::files::FileError;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ enum Flaw {
 struct Scan {
     records: Vec<(Location, Operation)>,
     marks: Vec<(Position, Mark)>,
-    flaws: BTreeMap<Position, Flaw>,
+    flaws: SortedMap<Position, Flaw>,
     /// The ends of the segments that lack their last record.
     open_ends: Vec<Position>,
     /// The last segment that is known to have existed.
@@ -111,13 +111,15 @@ impl Scan {
 
     /// What each of the `logs` may have lost, at least `of_all`.
     fn losses(&self, logs: Vec<LogId>, mut of_all: Option<Loss>) -> Vec<(LogId, Loss)> {
-        let mut damaged = BTreeSet::<LogId>::new();
+        let mut damaged = SortedSet::<LogId>::new();
         for (at, flaw) in &self.flaws {
             let next = self.marks.get(self.marks.partition_point(|(marked, _)| marked < at));
             match (flaw, next) {
                 (Flaw::Body, _) => {}
                 (Flaw::Incomplete, _) => of_all = of_all.max(Some(Loss::Unsynced)),
-                (Flaw::Hole, Some((_, mark))) if mark.since <= *at => damaged.extend(&mark.writers),
+                (Flaw::Hole, Some((_, mark))) if mark.since <= *at => {
+                    damaged.extend(mark.writers.iter().copied())
+                }
                 (Flaw::Hole | Flaw::MissingFile, _) => of_all = Some(Loss::Damage),
             }
         }
@@ -162,7 +164,7 @@ impl Wal {
         let wal = Self {
             env: env.clone(),
             options,
-            reclaiming: Mutex::new(Rank::WalReclaim, BTreeMap::new()),
+            reclaiming: Mutex::new(Rank::WalReclaim, SortedMap::new()),
             syncing: Mutex::new(Rank::WalSync, ()),
             writer: Mutex::new(Rank::Wal, writer),
         };
@@ -176,7 +178,7 @@ impl Wal {
     }
 
     /// Replaces the segments up to `last` by the new one. Returns those with damaged live records.
-    fn rewrite(&self, last: u32, losses: Vec<(LogId, Loss)>) -> Result<BTreeSet<u32>, FileError> {
+    fn rewrite(&self, last: u32, losses: Vec<(LogId, Loss)>) -> Result<SortedSet<u32>, FileError> {
         for (log, loss) in losses {
             if self.loss(log)? < Some(loss) {
                 self.change(Kind::Value, log, LOSS, &[loss as u8])?;
@@ -216,7 +218,7 @@ impl Wal {
     fn discard(
         &self,
         files: Vec<(u32, PathBuf)>,
-        damaged: &BTreeSet<u32>,
+        damaged: &SortedSet<u32>,
     ) -> Result<Vec<PathBuf>, FileError> {
         let (fs, place, mut kept) = (self.env.fs(), &self.options.set_aside, Vec::new());
         for (number, path) in files {

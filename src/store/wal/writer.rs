@@ -5,8 +5,8 @@ use super::record::{HEADER_LEN, Header, Kind, Mark, Operation, Position};
 use super::segment::Segment;
 use super::{LogId, Options};
 use crate::base::fs::reason;
+use crate::base::sorted::SortedMap;
 use crate::store::file::files::FileError;
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
@@ -19,10 +19,10 @@ const LONG_BODY: usize = 32 << 10;
 #[derive(Debug)]
 pub struct Writer {
     pub index: Index,
-    pub names: BTreeMap<String, LogId>,
+    pub names: SortedMap<String, LogId>,
     pub last_log: LogId,
     /// The earlier segments, with their lengths.
-    pub sealed: BTreeMap<u32, (Arc<Segment>, u64)>,
+    pub sealed: SortedMap<u32, (Arc<Segment>, u64)>,
     pub active: Arc<Segment>,
     /// The length of the active segment's file, which the buffer follows.
     written: u64,
@@ -42,8 +42,8 @@ impl Writer {
         Self {
             last_log: index.logs().last().copied().unwrap_or(LogId(0)),
             index,
-            names: BTreeMap::new(),
-            sealed: BTreeMap::new(),
+            names: SortedMap::new(),
+            sealed: SortedMap::new(),
             mark: Mark { boot, always_synced, since: start, ..Mark::default() },
             active: Arc::new(active),
             written,

@@ -7,11 +7,11 @@
 use super::{SyntaxError, elements, fold, members, split_document, text};
 use crate::base::json::RAW_VALUE_KEY;
 use crate::base::limits::JSON_DEPTH_MAX;
+use crate::base::sorted::SortedMap;
 use crate::base::text::quote;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
-use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::rc::Rc;
 
@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
         if self.is_null() {
             return Ok(Vec::new());
         }
-        let (mut found, mut places): (Members<'a>, _) = (Vec::new(), BTreeMap::new());
+        let (mut found, mut places): (Members<'a>, _) = (Vec::new(), SortedMap::new());
         for (key, json) in self.members().ok_or_else(|| self.mismatch("map[string]string"))? {
             match *places.entry(key.clone()).or_insert(found.len()) {
                 earlier if earlier < found.len() => found[earlier].1.json = json,
@@ -406,6 +406,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     #[test]
     fn values_of_any_type_nest_up_to_the_limit() {
@@ -417,7 +418,6 @@ mod tests {
     }
     use crate::base::duration::GoDuration;
     use serde::Deserialize;
-    use std::collections::BTreeMap;
 
     #[derive(Debug, Default, PartialEq, Deserialize)]
     #[serde(default)]

@@ -7,9 +7,9 @@ use crate::auth::claims::subjects::{self, has_wildcard, is_within};
 use crate::auth::claims::user::DATA_IGNORED;
 use crate::auth::claims::{Claims, Issues, decode};
 use crate::auth::nkey::{Kind, PublicKey};
+use crate::base::sorted::SortedMap;
 use crate::ds::overlap::Steps;
 use crate::model::Rate;
-use std::collections::BTreeMap;
 
 /// Longest description and URL.
 const INFO_MAX: usize = 8 * 1024;
@@ -131,7 +131,7 @@ fn imports(imports: &[Import], importer: &str, issues: &mut Issues) {
         (to, _) => to.to_owned(),
     };
     let locals: Vec<String> = imports.iter().map(local).collect();
-    let mut services = BTreeMap::<&str, Vec<usize>>::new();
+    let mut services = SortedMap::<&str, Vec<usize>>::new();
     for (at, one) in imports.iter().enumerate().filter(|(_, one)| one.kind == Sharing::Service) {
         services.entry(&one.account).or_default().push(at);
     }
@@ -238,7 +238,7 @@ fn exports(exports: &[Export], issues: &mut Issues) {
         if let Err(e) = subjects::for_each_nested(&subjects, &mut Steps::default(), note) {
             issues.error(format!("exports: {e}"));
         }
-        let mut covered = BTreeMap::new();
+        let mut covered = SortedMap::new();
         for (outer, inner) in subjects.iter().zip(first) {
             if let Some(inner) = inner {
                 covered.entry(outer).or_insert(subjects[inner]);
@@ -314,7 +314,7 @@ fn export(export: &Export, issues: &mut Issues) {
 fn mapping(source: &str, destinations: &[Destination], issues: &mut Issues) {
     subjects::check_copied(source, issues);
     let source = quote(source.as_bytes());
-    let mut totals: BTreeMap<&str, u32> = BTreeMap::new();
+    let mut totals: SortedMap<&str, u32> = SortedMap::new();
     for destination in destinations {
         subjects::check(&destination.subject, issues);
         if destination.share() > 100 {

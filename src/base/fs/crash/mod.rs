@@ -31,9 +31,9 @@ mod tests;
 use super::{File, Fs, Metadata, OpenMode};
 use crate::base::Rng;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::{Sort as _, SortedMap};
 use image::FileImage;
 use names::{Ino, Names};
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
@@ -73,7 +73,7 @@ struct Disk {
     /// Number of operations so far.
     operations: u64,
     bytes_read: u64,
-    faults: BTreeMap<u64, Fault>,
+    faults: SortedMap<u64, Fault>,
     frozen: bool,
 }
 
@@ -91,7 +91,7 @@ impl Default for CrashFs {
             names: Names::default(),
             operations: 0,
             bytes_read: 0,
-            faults: BTreeMap::new(),
+            faults: SortedMap::new(),
             frozen: false,
         })
     }
@@ -177,14 +177,14 @@ impl CrashFs {
                 }
             }
         }
-        found.sort();
+        found.order();
         found
     }
 }
 
 impl Disk {
     fn new(nodes: Vec<Node>, names: Names) -> Self {
-        Self { nodes, names, operations: 0, bytes_read: 0, faults: BTreeMap::new(), frozen: false }
+        Self { nodes, names, operations: 0, bytes_read: 0, faults: SortedMap::new(), frozen: false }
     }
 
     /// Counts an operation. Returns the fault injected for it, or an error if the disk is frozen.

@@ -1,7 +1,7 @@
 //! The directory entries of a [`super::CrashFs`]: live, durable, and the pending changes between.
 
 use crate::base::Rng;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::base::sorted::{SortedMap, SortedSet};
 use std::ffi::{OsStr, OsString};
 
 /// An inode number.
@@ -23,7 +23,7 @@ impl Change {
         self.gone.iter().chain(self.new.iter().map(|(slot, _)| slot))
     }
 
-    fn apply(&self, names: &mut BTreeMap<Slot, Ino>) {
+    fn apply(&self, names: &mut SortedMap<Slot, Ino>) {
         if let Some(slot) = &self.gone {
             names.remove(slot);
         }
@@ -36,13 +36,13 @@ impl Change {
 /// All names of a file system.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Names {
-    live: BTreeMap<Slot, Ino>,
-    durable: BTreeMap<Slot, Ino>,
+    live: SortedMap<Slot, Ino>,
+    durable: SortedMap<Slot, Ino>,
     pending: Vec<Change>,
 }
 
 impl Names {
-    pub(super) fn settled(live: BTreeMap<Slot, Ino>) -> Self {
+    pub(super) fn settled(live: SortedMap<Slot, Ino>) -> Self {
         Self { durable: live.clone(), live, pending: Vec::new() }
     }
 
@@ -83,7 +83,7 @@ impl Names {
 
     /// The names after a power loss: any subset of the pending changes, but none without the
     /// changes that it depends on.
-    pub(super) fn after_power_loss(mut self, rng: &mut Rng) -> BTreeMap<Slot, Ino> {
+    pub(super) fn after_power_loss(mut self, rng: &mut Rng) -> SortedMap<Slot, Ino> {
         let mode = rng.below(4);
         let prefix = rng.below(self.pending.len() as u64 + 1);
         // `keep` asks for the changes from the newest to the oldest.
@@ -102,7 +102,7 @@ impl Names {
 
     /// Makes the chosen changes durable, and the older ones of the same names.
     fn keep(&mut self, mut chosen: impl FnMut(&Change) -> bool) {
-        let mut needed: BTreeSet<Slot> = BTreeSet::new();
+        let mut needed: SortedSet<Slot> = SortedSet::new();
         let mut kept = vec![false; self.pending.len()];
         for (change, kept) in self.pending.iter().zip(&mut kept).rev() {
             *kept = chosen(change) | change.slots().any(|slot| needed.contains(slot));

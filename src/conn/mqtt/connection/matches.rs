@@ -5,6 +5,7 @@
 
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
+use crate::base::sorted::Sort as _;
 use crate::conn::client::Client;
 use crate::conn::mqtt::api::{ApiError, Message};
 use crate::conn::mqtt::delivery::writer::Outgoing;
@@ -128,7 +129,7 @@ impl Matches {
         if flow.is_break() {
             return Err(TooMuch);
         }
-        positions.sort_by_key(|at| &*self.found[*at].subject);
+        positions.order_by_key(|at| &*self.found[*at].subject);
         self.lists.push_back(positions);
         Ok(())
     }

@@ -8,6 +8,7 @@ use super::ended::Ended;
 use super::matches::{Matches, TooMuch};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
+use crate::base::sorted::SortedSet;
 use crate::base::text::{go_duration, quote};
 use crate::broker::CloseReason;
 use crate::conn::mqtt::Pace;
@@ -18,7 +19,6 @@ use crate::conn::mqtt::session::subs::{Filter, Terms};
 use crate::wire::mqtt::answer::{suback, unsuback};
 use crate::wire::mqtt::subscribe::SendRetained;
 use crate::wire::mqtt::{self, Qos, Reason, Subscribe, Unsubscribe, Version};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Connection {
         let Some(link) = self.link.clone() else { return Ok(()) };
         let _reserved = link.sessions.reserve_own(&link.session, &self.client)?;
         let valid: Vec<bool> = filters.iter().map(Option::is_some).collect();
-        let mut earlier = BTreeSet::new();
+        let mut earlier = SortedSet::new();
         let asked = |(filter, entry): (Option<Filter>, _)| {
             Some(self.asked(&link, filter?, entry, id, &mut earlier))
         };
@@ -100,7 +100,7 @@ impl Connection {
         filter: Filter,
         entry: &mqtt::Filter<'_>,
         id: u32,
-        earlier: &mut BTreeSet<Filter>,
+        earlier: &mut SortedSet<Filter>,
     ) -> Asked {
         let is_first = earlier.insert(filter.clone());
         let mqtt::Filter { qos, no_local, retain_as_published, retained, .. } = *entry;

@@ -9,6 +9,7 @@ use super::ended::{Ended, too_large};
 use super::publish::{Cause, Message, Outlet};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
+use crate::base::sorted::SortedSet;
 use crate::conn::mqtt::all;
 use crate::conn::mqtt::api::kind::STORE;
 use crate::conn::mqtt::api::{ApiError, Get, Stored, Then, unless};
@@ -17,7 +18,6 @@ use crate::conn::mqtt::extras::Extras;
 use crate::conn::mqtt::names::{UNRELEASED, read_unreleased, unreleased};
 use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Version, kind, topic};
 use hashbrown::HashMap;
-use std::collections::BTreeSet;
 
 /// The unreleased messages that came on this connection.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(super) struct Unreleased {
     /// Identifier and sequence of those that are published, and still in the stream.
     released: Vec<(u16, u64)>,
     /// The identifiers of new messages for which the stream has an earlier one.
-    displaced: BTreeSet<u16>,
+    displaced: SortedSet<u16>,
     /// The stream is known to have none from earlier connections.
     are_all: bool,
 }

@@ -5,6 +5,7 @@ use super::outbox::Source;
 use super::writer::{Peer, Writer};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
+use crate::base::sorted::SortedSet;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
@@ -13,7 +14,6 @@ use crate::conn::mqtt::names::{RELEASE, mark_home, release};
 use crate::conn::mqtt::session::table::Sessions;
 use crate::conn::mqtt::session::{Live, Session, State};
 use crate::wire::mqtt::{Ack, Connect, Malformed, Reason, Version, answer, kind};
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
@@ -51,7 +51,7 @@ pub(crate) struct Receiver {
 struct Withheld {
     answers: Vec<Ack>,
     /// The identifiers of the messages that were not retained.
-    refused: BTreeSet<u16>,
+    refused: SortedSet<u16>,
 }
 
 /// The session of a connection.

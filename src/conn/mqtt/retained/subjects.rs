@@ -2,9 +2,9 @@
 
 use crate::base::Mono;
 use crate::base::cache::{Budget, Cached};
+use crate::base::sorted::SortedMap;
 use crate::conn::mqtt::api::Message;
 use crate::ds::subject_tree::SubjectTree;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,13 +36,13 @@ impl Entry {
 pub(super) struct Subjects {
     entries: SubjectTree<Entry>,
     /// This server's delete markers, and messages that expire: the sequence, and when to remove it.
-    removals: BTreeMap<Vec<u8>, (u64, Mono)>,
+    removals: SortedMap<Vec<u8>, (u64, Mono)>,
     bytes: usize,
 }
 
 impl Subjects {
     pub(super) fn new() -> Self {
-        Self { entries: SubjectTree::new(), removals: BTreeMap::new(), bytes: 0 }
+        Self { entries: SubjectTree::new(), removals: SortedMap::new(), bytes: 0 }
     }
 
     pub(super) fn entries(&self) -> &SubjectTree<Entry> {

@@ -7,13 +7,13 @@ use super::Session;
 use super::table::Sessions;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedSet;
 use crate::broker::CloseReason;
 use crate::conn::mqtt::api::ApiError;
 use crate::conn::mqtt::delivery::receiver::Receiver;
 use crate::conn::mqtt::names::MESSAGES;
 use crate::conn::mqtt::{AT_ONCE, all, consumers, shared, wall_ms, will};
 use hashbrown::HashMap;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -32,7 +32,7 @@ pub(crate) struct Deadlines {
 
 #[derive(Debug, Default)]
 struct Queue {
-    by_time: BTreeSet<(Mono, String)>,
+    by_time: SortedSet<(Mono, String)>,
     by_hash: HashMap<String, Mono>,
 }
 

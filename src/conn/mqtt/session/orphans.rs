@@ -5,11 +5,11 @@ use super::table::Sessions;
 use super::{Session, read_record};
 use crate::base::limits::MQTT_ADOPTED_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::conn::mqtt::api::{ApiError, Get, unless};
 use crate::conn::mqtt::names::{SESSIONS, is_name};
 use crate::conn::mqtt::{Pace, all, shared, wall_ms};
 use crate::wire::mqtt::connect::is_client_id;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -28,7 +28,7 @@ const SERVERS_MAX: usize = 1024;
 /// The other servers that hold sessions with deadlines.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    servers: Mutex<BTreeMap<String, Watched>>,
+    servers: Mutex<SortedMap<String, Watched>>,
     /// The stream may have sessions of this server that are not in memory.
     needs_search: AtomicBool,
 }
@@ -46,7 +46,7 @@ struct Watched {
 impl Watch {
     pub(crate) fn new() -> Self {
         Self {
-            servers: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            servers: Mutex::new(Rank::Leaf, SortedMap::new()),
             needs_search: AtomicBool::new(false),
         }
     }

@@ -8,6 +8,7 @@ use super::{NEVER, State};
 use crate::base::json::is_zero;
 use crate::base::limits::{MQTT_CONSUMERS_MAX, MQTT_SHARED_MAX};
 use crate::base::long_step;
+use crate::base::sorted::SortedMap;
 use crate::conn::mqtt::consumers::{self, Durable, Recorded};
 use crate::conn::mqtt::will::StoredWill;
 use crate::model::ConsumerConfig;
@@ -18,7 +19,6 @@ use crate::wire::mqtt::topic::{self, Pattern};
 use hashbrown::HashSet;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 const SENT_MAX: usize = 0xffff;
 
 /// By subscription id.
-type Consumers = BTreeMap<String, Box<Durable>>;
+type Consumers = SortedMap<String, Box<Durable>>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -40,8 +40,8 @@ pub(crate) struct Record {
     #[serde(skip_serializing_if = "is_zero")]
     clean: bool,
     #[serde(skip_serializing_if = "is_zero")]
-    subs: BTreeMap<String, Qos>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "read_consumers")]
+    subs: SortedMap<String, Qos>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty", deserialize_with = "read_consumers")]
     cons: Consumers,
     #[serde(skip_serializing_if = "is_zero")]
     pubrel: Option<Box<ConsumerConfig>>,
@@ -61,7 +61,7 @@ struct V5 {
     will: Option<StoredWill>,
     /// The options of those in `subs` that have more than a QoS.
     #[serde(skip_serializing_if = "is_zero")]
-    options: BTreeMap<String, Terms>,
+    options: SortedMap<String, Terms>,
     #[serde(skip_serializing_if = "is_zero", deserialize_with = "first::<_, _, MQTT_SHARED_MAX>")]
     shared: Vec<Shared>,
     /// What the client left unacked, in order.
@@ -167,7 +167,7 @@ impl Record {
     pub(crate) fn of(origin: &str, id: &str, state: &State) -> Self {
         let will = state.will.as_deref().cloned();
         let mut v5 = V5 { expiry: state.expiry_s, left: state.left_ms, will, ..V5::default() };
-        let mut subs = BTreeMap::new();
+        let mut subs = SortedMap::new();
         for (Filter { pattern, share }, &terms) in state.subs.iter() {
             let subject = pattern.to_string();
             if let Some(name) = share {

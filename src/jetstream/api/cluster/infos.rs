@@ -2,6 +2,7 @@
 
 use super::ClusterApi;
 use crate::base::json;
+use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::jetstream::api::lists::{Missing, Page};
 use crate::jetstream::group::requests::REPLY_TIMEOUT;
 use crate::jetstream::plan::assignment::RaftGroup;
@@ -9,7 +10,6 @@ use crate::jetstream::plan::offline::Offline;
 use crate::model::StreamConfig;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ struct Named {
 /// The entries of a list whose infos are being collected.
 #[derive(Default)]
 struct Listing {
-    awaited: BTreeSet<String>,
+    awaited: SortedSet<String>,
     missing: Missing,
 }
 
@@ -67,7 +67,7 @@ impl Listing {
         cluster: Arc<ClusterApi>,
         subject: String,
     ) -> (Vec<Box<RawValue>>, Missing) {
-        let (Self { mut awaited, mut missing }, mut found) = (self, BTreeMap::new());
+        let (Self { mut awaited, mut missing }, mut found) = (self, SortedMap::new());
         let (node, inbox) = (&cluster.node, cluster.node.inbox("R").into_bytes());
         let mut replies = (!awaited.is_empty()).then(|| node.subscribe_replies(&inbox));
         let ask = |name: &String| node.send(format!("{subject}.{name}").as_bytes(), &inbox, b"");
@@ -98,7 +98,7 @@ impl Listing {
             }
         }
         missing.names.extend(awaited);
-        missing.names.sort();
+        missing.names.order();
         (found.into_values().collect(), missing)
     }
 }

@@ -20,6 +20,7 @@ pub(super) mod streams;
 
 use crate::base::limits::QUEUED_PER_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use crate::base::tasks;
 use crate::base::turns::{Pushed, Turns};
 use crate::broker::batch::Publisher;
@@ -37,7 +38,6 @@ use crate::model::Time;
 use crate::raft::log::LogError;
 use crate::wire::subject;
 use control::Control;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 /// The requests of one account that wait for [`ClusterApi::defer`].
@@ -45,11 +45,11 @@ type Queue = Turns<(Option<Control>, Request)>;
 
 /// The queues by account name. Each has its own worker, since a request may wait for the resolver.
 #[derive(Debug)]
-struct Deferred(Mutex<BTreeMap<String, Weak<Queue>>>);
+struct Deferred(Mutex<SortedMap<String, Weak<Queue>>>);
 
 impl Default for Deferred {
     fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, BTreeMap::new()))
+        Self(Mutex::new(Rank::Leaf, SortedMap::new()))
     }
 }
 

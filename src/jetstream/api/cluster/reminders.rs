@@ -10,6 +10,7 @@
 
 use super::ClusterApi;
 use super::responder::is_info;
+use crate::base::sorted::SortedMap;
 use crate::base::{Mono, json};
 use crate::jetstream::api::{AGAIN, Call, Outcome, Place, Role, Route, respond, resume};
 use crate::jetstream::common::request::{Lane, Request};
@@ -17,7 +18,7 @@ use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::JsAccount;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -69,7 +70,7 @@ pub(super) struct IgnoredRequests {
     /// Oldest first.
     all: VecDeque<Ignored>,
     cost: usize,
-    cost_by_account: BTreeMap<u32, usize>,
+    cost_by_account: SortedMap<u32, usize>,
 }
 
 impl IgnoredRequests {

@@ -5,6 +5,7 @@ mod progress;
 
 use super::Assets;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::base::{Mono, json};
 use crate::jetstream::common::subjects::{CONSUMER_RECONCILE, STREAM_RECONCILE};
 use crate::jetstream::consumer::StreamExt;
@@ -18,7 +19,6 @@ use crate::jetstream::plan::table::{Change, Table};
 use crate::raft::wire::PeerId;
 use progress::Progress;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +98,7 @@ fn names(peers: &[PeerId]) -> Vec<String> {
 impl Assets {
     /// Runs migrations, forever.
     pub(super) async fn run_migrations(self: Arc<Self>) {
-        let mut running = BTreeMap::new();
+        let mut running = SortedMap::new();
         loop {
             match running.is_empty() {
                 true => self.migrations.wake.notified().await,
@@ -111,11 +111,11 @@ impl Assets {
     }
 
     /// Takes one step in each migration, and returns those that go on. Blocks.
-    async fn round(&self, mut running: BTreeMap<Asset, Migration>) -> BTreeMap<Asset, Migration> {
+    async fn round(&self, mut running: SortedMap<Asset, Migration>) -> SortedMap<Asset, Migration> {
         for asset in self.migrations.reassigned.lock().drain(..) {
             running.entry(asset).or_default();
         }
-        let (mut progress, mut statuses) = (Progress::default(), BTreeMap::new());
+        let (mut progress, mut statuses) = (Progress::default(), SortedMap::new());
         let mut settled = Vec::new();
         for (asset, migration) in &mut running {
             let table = self.node.table();
@@ -188,7 +188,7 @@ impl Assets {
         live.retain(|peer| !self.node.peers().all_offline([peer]));
         let current = self.caught_up(local, &live, migration, progress).await;
         let mut members = status.peers.clone();
-        members.sort_by_cached_key(|peer| {
+        members.order_by_cached_key(|peer| {
             let name = peer.id.to_string();
             (peer.id != self.node.id, !live.contains(&name), !current.contains(&name), peer.lag)
         });

@@ -2,18 +2,18 @@
 //! a new peer fetches old messages outside of it.
 
 use crate::base::json;
+use crate::base::sorted::SortedMap;
 use crate::jetstream::group::Node;
 use crate::jetstream::plan::migration::Asset;
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 /// Last sequences by stream and consumer; a stream's own has an empty consumer.
-type Sequences = BTreeMap<(String, String), u64>;
+type Sequences = SortedMap<(String, String), u64>;
 
 /// Responses by peer, account, and whether they include consumers. One request serves all assets
 /// of a round.
 #[derive(Default)]
-pub struct Progress(BTreeMap<(String, String, bool), Sequences>);
+pub struct Progress(SortedMap<(String, String, bool), Sequences>);
 
 impl Progress {
     /// The last sequence that a stream has stored, or a consumer has delivered, according to a

@@ -2,9 +2,9 @@
 
 use super::{Core, Event, Outlet, Source, Update};
 use crate::base::long_step;
+use crate::base::sorted::SortedSet;
 use crate::model::AckPolicy;
 use crate::store::stream::StoreError;
-use std::collections::BTreeSet;
 
 /// Deadlines within this time are handled together.
 const SLACK: i64 = 1_000_000;
@@ -70,7 +70,7 @@ impl Core {
             self.again.push_back(seq);
         }
         if self.again.len() > SHORT_QUEUE + 2 * self.pending.len() {
-            let mut seen = BTreeSet::new();
+            let mut seen = SortedSet::new();
             let is_queued = |seq: u64| self.pending.get(seq).is_some_and(|entry| entry.queued);
             self.again.retain(|seq| is_queued(*seq) && seen.insert(*seq));
         }

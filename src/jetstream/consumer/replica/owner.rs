@@ -3,6 +3,7 @@
 use super::entries::{self, Entry};
 use super::recovered::Recovered;
 use super::{Replica, Update};
+use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::{self, PeerInfo};
@@ -15,7 +16,6 @@ use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::consumer::codec;
 use crate::store::consumer::core::ConsumerCore;
 use serde::Serialize;
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub(super) struct CommittedState {
     is_as_opened: bool,
     pub recovered: Recovered,
     /// The reply subjects of the pull requests that wait at the leader.
-    pub requests: BTreeSet<Box<[u8]>>,
+    pub requests: SortedSet<Box<[u8]>>,
     /// When this server applied the last delivery and the last acknowledgement.
     pub last_times: (Option<i64>, Option<i64>),
     /// How many entries the last [pruning](Replica::prune) has left.
@@ -50,7 +50,7 @@ impl CommittedState {
             is_in_log: false,
             is_as_opened: has_begun,
             recovered: Recovered::default(),
-            requests: BTreeSet::new(),
+            requests: SortedSet::new(),
             last_times: (None, None),
             kept: 0,
             meta_index: 0,

@@ -2,6 +2,7 @@
 //! pull requests, and holds its messages to clients back until those are committed.
 
 use super::entries;
+use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
 use crate::broker::posts::Mark;
 use crate::jetstream::consumer::core::Core;
@@ -11,7 +12,7 @@ use crate::model::ConsumerState;
 use crate::raft::wire::{AppendEntry, Batch, EntryKind};
 use crate::store::consumer::codec;
 use hashbrown::HashSet;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -37,13 +38,13 @@ pub struct Proposals {
     /// Clients' resets, each reported when its index is committed.
     resets: VecDeque<(u64, oneshot::Sender<()>)>,
     /// The reply subjects of the pull requests that the followers know of.
-    requests: BTreeSet<Box<[u8]>>,
+    requests: SortedSet<Box<[u8]>>,
     /// Turns until they are next compared with those that wait.
     skips: usize,
 }
 
 impl Proposals {
-    pub(super) fn new(group: Arc<Group>, term: u64, requests: BTreeSet<Box<[u8]>>) -> Box<Self> {
+    pub(super) fn new(group: Arc<Group>, term: u64, requests: SortedSet<Box<[u8]>>) -> Box<Self> {
         let (parked, resets) = Default::default();
         Box::new(Self {
             group,
@@ -104,8 +105,13 @@ impl Proposals {
         let bytes = core.waiting_replies().map(|reply| reply.len() + size_of::<&[u8]>());
         self.skips = bytes.sum::<usize>() / COMPARED_PER_TURN;
         let waiting: HashSet<&[u8]> = core.waiting_replies().collect();
-        let gone = self.requests.extract_if(.., |reply| !waiting.contains(&**reply));
-        out.extend(gone.map(|reply| entries::encode_request(&reply, false)));
+        self.requests.retain(|reply| {
+            let waits = waiting.contains(&**reply);
+            if !waits {
+                out.push(entries::encode_request(reply, false));
+            }
+            waits
+        });
         for reply in core.waiting_replies() {
             if !self.requests.contains(reply) {
                 self.requests.insert(reply.into());

@@ -1,6 +1,7 @@
 //! Checks a stream against the limits of the server and the account.
 
 use super::{Setting, invalid};
+use crate::base::sorted::SortedMap;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::assignment::consumer_replicas;
@@ -9,7 +10,6 @@ use crate::jetstream::reservations::Capacity;
 use crate::jetstream::usage::tier_of;
 use crate::model::{ConsumerConfig, StorageType, StreamConfig};
 use crate::store::stream::seq_max;
-use std::collections::BTreeMap;
 
 /// Checks that a store can begin at `first_seq`, as that of each new replica does.
 pub(super) fn check_first_seq(config: &StreamConfig) -> Result<(), ApiError> {
@@ -144,7 +144,7 @@ pub fn check_consumer_tiers<'a>(
         return Ok(());
     }
     // By tier: its consumers before and after the change.
-    let mut counts = BTreeMap::<usize, (i64, i64)>::new();
+    let mut counts = SortedMap::<usize, (i64, i64)>::new();
     for consumer in consumers.filter(|consumer| is_counted(consumer)) {
         counts.entry(consumer_replicas(consumer, old)).or_default().0 += 1;
         counts.entry(consumer_replicas(consumer, config)).or_default().1 += 1;

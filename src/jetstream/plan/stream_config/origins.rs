@@ -3,13 +3,14 @@
 use super::subjects::check_filter;
 use super::{Setting, invalid};
 use crate::base::limits::SOURCES_PER_SUBJECT_MAX;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::ds::overlap::{Relation, Steps, SubjectIndex};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{StreamConfig, StreamConsumerSource, StreamSource};
 use crate::store::file::layout::is_asset_name;
 use crate::wire::subject::{collide, is_valid_publish_subject};
 use crate::wire::transform::validate_mapping;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// The prefix of the API's subjects.
 const API_PREFIX: &str = "$JS.API";
@@ -120,8 +121,8 @@ fn check_sources(
     if !config.sources.is_empty() && config.allow_msg_schedules {
         return Err(errors::SOURCE_WITH_MSG_SCHEDULES);
     }
-    let (mut names, mut consumers) = (BTreeSet::new(), BTreeSet::new());
-    let mut per_subject = BTreeMap::<&str, usize>::new();
+    let (mut names, mut consumers) = (SortedSet::new(), SortedSet::new());
+    let mut per_subject = SortedMap::<&str, usize>::new();
     for source in &config.sources {
         if !is_asset_name(&source.name) {
             return Err(errors::SOURCE_INVALID_STREAM_NAME);
@@ -181,7 +182,7 @@ fn check_prefixes(
 ) -> Result<(), ApiError> {
     let origins = || config.mirror.iter().chain(&config.sources);
     let local = origins().filter(|origin| origin.external.is_none());
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     // Only `>` lets a subject match a longer one.
     let read: Vec<_> = local
         .filter(|origin| names.insert(&origin.name))
@@ -222,7 +223,7 @@ fn check_cycle(
     steps: &mut Steps,
 ) -> Result<(), ApiError> {
     // Several paths may lead to a stream, and it is queued only once.
-    let (mut visited, mut queued) = (BTreeSet::new(), BTreeSet::new());
+    let (mut visited, mut queued) = (SortedSet::new(), SortedSet::new());
     let mut to_visit = VecDeque::from([config]);
     while let Some(reader) = to_visit.pop_front() {
         visited.insert(&reader.name);

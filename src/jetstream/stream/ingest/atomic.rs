@@ -14,18 +14,18 @@ use super::timers::Task;
 use super::{Incoming, Turn};
 use crate::base::limits::LONG_STEP_BYTES;
 use crate::base::long_step::{self, BYTES_PER_UNIT, UNITS_PER_LOOK};
+use crate::base::sorted::SortedMap;
 use crate::base::text;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::wire::headers;
-use std::collections::BTreeMap;
 
 /// The maximum length of a batch id, in bytes.
 pub(super) const ID_LEN_MAX: usize = 64;
 
 /// Batches of a stream that are not committed yet.
 #[derive(Debug, Default)]
-pub struct Batches(pub(super) BTreeMap<Vec<u8>, Batch>);
+pub struct Batches(pub(super) SortedMap<Vec<u8>, Batch>);
 
 /// A batch that is under way.
 #[derive(Debug)]

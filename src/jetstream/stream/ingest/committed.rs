@@ -133,7 +133,7 @@ impl Stream {
     ) -> Applied {
         let (mut applied, mut refusal) = (Applied::Failed, None);
         let limit = (pace == Pace::Brief).then_some(SLOW_TURN);
-        let has_run = self.turn_within(limit, posts, |turn| {
+        let has_run = self.turn_within(limit, posts, &mut |turn| {
             turn.is_logged = pace == Pace::Brief;
             applied = turn.apply_committed(entries, done, pace);
             let is_other =

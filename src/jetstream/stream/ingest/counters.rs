@@ -1,14 +1,14 @@
 //! Counters: each message adds to the integer, of any length, in its subject's last message.
 
+use crate::base::sorted::SortedMap;
 use crate::base::{json, long_step};
 use crate::wire::headers;
 use serde::Deserialize;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// A counter's contributions, by source stream and subject.
-type Sources = BTreeMap<String, Option<BTreeMap<String, String>>>;
+type Sources = SortedMap<String, Option<SortedMap<String, String>>>;
 
 /// The state of a counter.
 #[derive(Clone, Debug, Default)]

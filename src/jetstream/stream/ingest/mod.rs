@@ -62,6 +62,7 @@ pub use undecided::{Comparison, LeaderGaps, Lookup};
 use super::readers::Readers;
 use super::removals::Removals;
 use super::{JsAccount, State, Store, Stream};
+use crate::base::call::Call;
 use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES, RESERVED_SUBJECT_BYTES};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
@@ -341,7 +342,8 @@ impl Stream {
     /// Runs `work` under the stream's lock. Its output goes to `posts`, or is parked until the
     /// messages are durable.
     fn turn(self: &Arc<Self>, posts: &mut Posts, work: impl FnOnce(&mut Turn<'_>)) {
-        self.turn_within(None, posts, work);
+        let mut work = Call::new(work);
+        self.turn_within(None, posts, &mut |turn| work.run(|work| work(turn)));
     }
 
     /// Runs `work` in a turn, for tests that violate an invariant there.
@@ -355,7 +357,7 @@ impl Stream {
         self: &Arc<Self>,
         limit: Option<Duration>,
         posts: &mut Posts,
-        work: impl FnOnce(&mut Turn<'_>),
+        work: &mut dyn FnMut(&mut Turn<'_>),
     ) -> bool {
         let Some(account) = self.account.upgrade() else { return true };
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());

@@ -30,9 +30,9 @@ use super::Stream;
 use crate::base::limits::SOURCES_AT_ONCE;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::model::StreamConfig;
 use request::Requester;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The origins of a stream.
@@ -77,7 +77,7 @@ impl Sourcing {
         let gone = {
             let mut origins = self.0.lock();
             let by_name = |origin: Arc<Origin>| (origin.source.index_name(), origin);
-            let mut old: BTreeMap<_, _> = origins.drain(..).map(by_name).collect();
+            let mut old: SortedMap<_, _> = origins.drain(..).map(by_name).collect();
             let mut gone = Vec::new();
             for (source, consumer) in requester.origins() {
                 let mut known = old.remove(&source.index_name());
@@ -92,7 +92,7 @@ impl Sourcing {
             gone
         };
         // A source whose filter changed keeps its consumer.
-        let kept: BTreeSet<_> = fresh.iter().map(|origin| origin.delete_subject()).collect();
+        let kept: SortedSet<_> = fresh.iter().map(|origin| origin.delete_subject()).collect();
         for origin in gone {
             match kept.contains(&origin.delete_subject()) {
                 true => origin.stop(),

@@ -1,22 +1,23 @@
 //! Recovers the position in a source when a stream starts to follow it.
 
 use super::request::Start;
+use crate::base::sorted::SortedSet;
 use crate::jetstream::stream::Stream;
 use crate::model::{StreamConfig, StreamSource, StreamState};
 use crate::store::message;
 use crate::store::sources::SourceState;
 use crate::store::stream::{Filter, StoredMessage};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 /// The index names of the sources that an update adds. One that replaces a source of the same
 /// stream, as with another filter, does not count: it may select messages that were read.
-pub(super) fn added(old: &StreamConfig, new: &StreamConfig) -> BTreeSet<String> {
-    let names = |config: &StreamConfig| -> BTreeSet<_> {
+pub(super) fn added(old: &StreamConfig, new: &StreamConfig) -> SortedSet<String> {
+    let names = |config: &StreamConfig| -> SortedSet<_> {
         config.sources.iter().map(StreamSource::index_name).collect()
     };
     let (before, after) = (names(old), names(new));
     let gone = old.sources.iter().filter(|source| !after.contains(&source.index_name()));
-    let replaced: BTreeSet<_> = gone.map(StreamSource::stream_name).collect();
+    let replaced: SortedSet<_> = gone.map(StreamSource::stream_name).collect();
     let others = new.sources.iter().filter(|source| !replaced.contains(&source.stream_name()));
     others.map(StreamSource::index_name).filter(|name| !before.contains(name)).collect()
 }

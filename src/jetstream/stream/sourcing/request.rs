@@ -2,12 +2,13 @@
 
 use crate::base::duration::GoDuration;
 use crate::base::json;
+use crate::base::sorted::SortedMap;
 use crate::model::{
     AckPolicy, ConsumerConfig, DeliverPolicy, SequencePair, StreamConfig, StreamSource, Time,
     short_hash,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 /// The consumer's heartbeat interval.
 const HEARTBEAT: GoDuration = GoDuration(1_000_000_000);
@@ -160,7 +161,7 @@ impl Requester<'_> {
         format!("JS_SRC_{}", short_hash(&id))
     }
 
-    fn metadata(&self) -> BTreeMap<String, String> {
+    fn metadata(&self) -> SortedMap<String, String> {
         let kind = if self.stream.mirror.is_some() { "mirror" } else { "src" };
         [("stream", self.stream.name.as_str()), ("acc", self.account), ("domain", self.domain)]
             .into_iter()

@@ -2,11 +2,11 @@
 
 use super::{Exporter, HELP};
 use crate::auth::claims::account::Limits;
+use crate::base::sorted::SortedMap;
 use crate::conn::client::Snapshot;
 use crate::conn::peer::Link;
 use crate::monitor::connz;
 use crate::monitor::metrics::text::{Rows, Table, Text, shortened};
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 impl Exporter<'_> {
@@ -121,7 +121,7 @@ impl Exporter<'_> {
             (labels, link)
         };
         // These labels do not tell two connections of one account to the same hub apart.
-        let unique: BTreeMap<_, _> = links.into_iter().map(labelled).collect();
+        let unique: SortedMap<_, _> = links.into_iter().map(labelled).collect();
         let rows: Rows<_> = unique.into_iter().collect();
         let mut t = text.prefixed(&prefix, &rows);
         t.gauge("info", HELP, |_| true);

@@ -2,12 +2,12 @@
 //! fields of these documents, whose size does not depend on the server's load.
 
 use super::{Exporter, HELP, is_name};
+use crate::base::sorted::SortedMap;
 use crate::monitor::metrics::text::{Labels, Text, Value};
 use crate::monitor::{healthz, subsz, varz};
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
 
 /// Numbers that the exporter leaves out.
 const LEFT_OUT: [&str; 8] = [
@@ -26,7 +26,7 @@ const TEXTS: [&str; 6] = ["server_id", "server_name", "version", "domain", "lead
 const TIMES: [&str; 2] = ["start", "config_load_time"];
 
 /// One series for each name.
-type Fields = BTreeMap<String, (Labels, Value)>;
+type Fields = SortedMap<String, (Labels, Value)>;
 
 impl Exporter<'_> {
     pub(super) fn documents(&self, text: &mut Text) {

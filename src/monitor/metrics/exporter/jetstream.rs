@@ -2,17 +2,17 @@
 //! those of its stream, its account and the server.
 
 use super::{Exporter, HELP};
+use crate::base::sorted::SortedMap;
 use crate::jetstream::group::Group;
 use crate::model::StorageType;
 use crate::monitor::metrics::assets::{Assets, StreamFigures};
 use crate::monitor::metrics::text::{Labels, Rows, Text, shortened};
 use crate::raft::wire::PeerId;
-use std::collections::BTreeMap;
 
 /// The names of the cluster's servers, read once for a scrape.
 struct Leaders {
     own: String,
-    names: BTreeMap<PeerId, String>,
+    names: SortedMap<PeerId, String>,
 }
 
 impl Leaders {

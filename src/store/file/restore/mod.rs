@@ -24,6 +24,7 @@ use super::record;
 use super::recover::{Cause, RecoverError};
 use super::snapshot::{CONSUMERS, STATE};
 use crate::base::json;
+use crate::base::sorted::SortedMap;
 use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo, Time};
 use crate::store::archive::{self, ArchiveError, Entry};
 use crate::store::consumer::codec::{self, DecodeError};
@@ -34,7 +35,6 @@ use crate::store::tar::{self, TarError};
 use admission::{FILE_COST, Meter};
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
 /// Maximum size of a state or configuration, bytes. A consumer's pending messages can take that
@@ -224,7 +224,7 @@ fn entries<R: BufRead>(
     }
     let Place { fs, dir, keys, entropy } = place;
     let mut builder = Builder::for_restore(Place { fs, dir, keys, entropy }, info, "restore")?;
-    let mut consumers = BTreeMap::new();
+    let mut consumers = SortedMap::new();
     for _ in 0..state.consumer_count {
         let entry = archive.next_entry()?.ok_or(RestoreError::Truncated)?;
         let content = document(&mut archive, &entry, meter)?;

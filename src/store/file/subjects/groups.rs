@@ -1,6 +1,7 @@
 //! Plans the search for a set of patterns, so that it costs no more than checking the subjects that
 //! begin like one of them.
 
+use crate::base::sorted::Sort as _;
 use crate::wire::subject::{FULL_WILDCARD, WILDCARD, tokens};
 
 /// Up to this many patterns that may match the same subjects are searched for one by one.
@@ -12,7 +13,7 @@ pub(super) type Group = Vec<Vec<u8>>;
 /// Groups patterns, so that no subject matches in two groups. A large group becomes a single
 /// pattern, which may match more.
 pub(super) fn groups(mut patterns: Vec<Vec<u8>>) -> Vec<Group> {
-    patterns.sort_unstable_by(|a, b| (stem(a), a).cmp(&(stem(b), b)));
+    patterns.order_by(|a, b| (stem(a), a).cmp(&(stem(b), b)));
     let mut groups: Vec<Group> = Vec::new();
     for pattern in patterns {
         let covers = |first: &[u8]| stem(first) != first && pattern.starts_with(stem(first));

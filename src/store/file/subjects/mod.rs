@@ -14,7 +14,9 @@ mod order;
 mod signature;
 
 use crate::base::long_step;
+use crate::base::sorted::Sort as _;
 use crate::ds::generic_sublist::SimpleSublist;
+use crate::ds::keep_break;
 use crate::store::stream::Filter;
 use crate::wire::subject::{has_empty_token, is_literal, matches};
 use hashbrown::hash_table::Entry as TableEntry;
@@ -152,6 +154,8 @@ pub struct Subjects {
     order: RefCell<Order>,
     hasher: DefaultHashBuilder,
 }
+
+type Visitor<'a> = &'a mut dyn FnMut(SubjectId, &[u8], &SubjectState) -> ControlFlow<()>;
 
 impl Subjects {
     /// Reserves room for this many subjects with this many bytes in all.
@@ -323,6 +327,13 @@ impl Subjects {
         filter: Filter<'_>,
         mut f: impl FnMut(SubjectId, &[u8], &SubjectState) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
+        let mut flow = ControlFlow::Continue(());
+        let _ =
+            self.visit(filter, &mut |id, name, state| keep_break(f(id, name, state), &mut flow));
+        flow
+    }
+
+    fn visit(&self, filter: Filter<'_>, f: Visitor<'_>) -> ControlFlow<()> {
         match filter {
             Filter::All => self.iter_live().try_for_each(|(id, name, state)| f(id, name, state)),
             Filter::Literal(subject) => match self.find(subject) {
@@ -330,9 +341,9 @@ impl Subjects {
                 None => ControlFlow::Continue(()),
             },
             Filter::Pattern(pattern) => {
-                self.walk([&[pattern][..]], |name| matches(name, pattern), &mut f)
+                self.walk([&[pattern][..]], |name| matches(name, pattern), f)
             }
-            Filter::Set(set) => self.try_for_each_of_set(set, &mut f),
+            Filter::Set(set) => self.visit_set(set, f),
         }
     }
 
@@ -379,16 +390,12 @@ impl Subjects {
         Some((id, state))
     }
 
-    fn try_for_each_of_set<B>(
-        &self,
-        set: &SimpleSublist,
-        f: &mut impl FnMut(SubjectId, &[u8], &SubjectState) -> ControlFlow<B>,
-    ) -> ControlFlow<B> {
+    fn visit_set(&self, set: &SimpleSublist, f: Visitor<'_>) -> ControlFlow<()> {
         let mut patterns = Vec::new();
         set.for_each_subject(|pattern| patterns.push(pattern.to_vec()));
         long_step::count(patterns.len());
         if patterns.iter().all(|pattern| is_literal(pattern)) {
-            patterns.sort_unstable();
+            patterns.order();
             let mut ids = patterns.iter().filter_map(|subject| self.find(subject));
             return ids.try_for_each(|id| f(id, self.name(id), self.state(id)));
         }
@@ -402,12 +409,12 @@ impl Subjects {
 
     /// Passes every subject that matches a pattern of one of the [`groups`] to `f`. Searches the
     /// sorted subjects and checks the others one by one.
-    fn walk<'p, P: AsRef<[u8]> + 'p, B>(
+    fn walk<'p, P: AsRef<[u8]> + 'p>(
         &self,
         groups: impl IntoIterator<Item = &'p [P]>,
         matches_any: impl Fn(&[u8]) -> bool,
-        f: &mut impl FnMut(SubjectId, &[u8], &SubjectState) -> ControlFlow<B>,
-    ) -> ControlFlow<B> {
+        f: Visitor<'_>,
+    ) -> ControlFlow<()> {
         if let Ok(mut order) = self.order.try_borrow_mut() {
             // The borrow fails in a nested walk from `f`, which then uses the order as it is.
             order.prepare(&self.entries);

@@ -2,6 +2,7 @@
 
 use super::{Body, COUNTED_MAX, ENTRY_SIZE, Entry, Key, Outbox, Outgoing, Sink, Source, Tables};
 use crate::base::limits::{MQTT_ABSENT_MAX, MQTT_ABSENT_RETAINED_MAX};
+use crate::base::sorted::Sort as _;
 use crate::base::tally::Tally;
 use crate::wire::mqtt::Qos;
 use hashbrown::HashMap;
@@ -177,7 +178,7 @@ impl Tables {
     fn sort_releases(&mut self) {
         let mut stored: Vec<_> = self.releases.values_mut().filter(|one| one.seq > 0).collect();
         let mut numbers: Vec<_> = stored.iter().map(|one| one.number).collect();
-        stored.sort_unstable_by_key(|one| (one.seq, one.number));
+        stored.order_by_key(|one| (one.seq, one.number));
         numbers.sort_unstable();
         stored.into_iter().zip(numbers).for_each(|(one, number)| one.number = number);
     }

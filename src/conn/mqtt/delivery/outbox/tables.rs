@@ -3,6 +3,7 @@
 use super::{Body, ENTRY_SIZE, Entry, Key, Outgoing, RELEASED, Release, Sink, Source, Tables};
 use crate::base::limits::MQTT_QUEUE_MAX;
 use crate::base::long_step;
+use crate::base::sorted::Sort as _;
 use hashbrown::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +51,7 @@ impl Tables {
                 sent.entry(name.clone()).or_default().push((*seq, *place));
             }
         }
-        entries.sort_by_cached_key(|(place, entry)| match &entry.source {
+        entries.order_by_cached_key(|(place, entry)| match &entry.source {
             _ if entry.identifier > 0 => (0, *place, u64::MAX),
             Source::Retained { .. } => (1, 0, 0),
             // A message before one that was sent has lost its ack or its PUBREL, and keeps its turn.
@@ -124,7 +125,7 @@ impl Tables {
         long_step::count(self.releases.len() / 16);
         let is_due = |release: &Release| !release.is_sent && release.number < below;
         let mut unsent: Vec<_> = self.releases.iter_mut().filter(|(_, one)| is_due(one)).collect();
-        unsent.sort_unstable_by_key(|(_, release)| release.number);
+        unsent.order_by_key(|(_, release)| release.number);
         for (identifier, release) in unsent {
             release.is_sent = true;
             sink.release(*identifier);
