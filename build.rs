@@ -25,7 +25,9 @@ fn main() {
     if !is_release {
         return;
     }
-    keep_debug_information_beside();
+    if std::env::var("DEBUG").is_ok_and(|debug| debug != "false") {
+        keep_debug_information_beside();
+    }
     if let Some(commit) = commit(Path::new(".git")).or_else(packaged_commit) {
         println!("cargo::rustc-env=NATS_SERVER_GIT_COMMIT={commit}");
     }
