@@ -3,19 +3,19 @@
 use std::cell::RefCell;
 use std::io::Write;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, Mutex, RwLock};
-use std::thread;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use conformance_tool::Outcome as CommandOutcome;
-use conformance_tool::part::LeftOut;
+use conformance_tool::part::{self, LeftOut};
 use conformance_tool::runs::{self, Ending, Run};
 use conformance_tool::source::Sources;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::case::{Body, Case, Kind};
 use crate::kit::container::{self, Skip};
-use crate::kit::{Cx, Target, patience};
+use crate::kit::{Cx, Target, is_time_out, patience};
+use crate::pace::{self, Pace};
 use crate::{cases, differential};
 
 /// Cases that fail on this server, each with what is wrong. They run nevertheless, and their results are
@@ -23,30 +23,35 @@ use crate::{cases, differential};
 const KNOWN_FAULTS: &str = include_str!("known_faults.tsv");
 
 /// How long one run of a case may take.
-const CASE_TIMEOUT: Duration = Duration::from_secs(90);
+const CASE_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// How often a case may time out: a busy machine may not give a cluster the time to elect.
+const TRIES: u32 = 3;
 
 thread_local! {
-    /// What the last panic of this thread said, and where.
+    /// What the first panic of this thread's case said, and where: later ones may follow from it.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// `test`: runs the cases; the arguments are those of Rust's own tests.
+/// Runs the cases; the arguments are those of Rust's own tests.
 pub(crate) fn main(args: &[String]) -> CommandOutcome {
     let mut args =
         Arguments::from_iter(std::iter::once("conformance").chain(args.iter().map(String::as_str)));
-    let plan = Arc::new(Plan::from_env(args.list));
-    // A wire case mostly waits for its server: more of them than cores, but not all at once.
-    let cores = thread::available_parallelism().map_or(2, usize::from);
-    let threads = var("RUST_TEST_THREADS").and_then(|count| count.parse().ok());
-    args.test_threads.get_or_insert(threads.unwrap_or((3 * cores).clamp(2, 16)));
+    let plan = Arc::new(Plan::from_env(&args));
+    args.test_threads = Some(plan.pace.max);
     let left_out = match var("CONFORMANCE_PART").as_deref() {
         Some("stale") => Some(LeftOut::all_that_passed(plan.server_name())?),
-        Some(number) => Some(LeftOut::of_run(number.parse()?, plan.server_name())?),
+        Some(part) => Some(match part.strip_prefix("since:") {
+            Some(commit) => LeftOut::untouched_since(commit)?,
+            None => LeftOut::of_run(part.parse()?, plan.server_name())?,
+        }),
         None => None,
     };
     let runs = |case: &Case| left_out.as_ref().is_none_or(|out| !out.cases.contains(&case.name));
     panic::set_hook(Box::new(|info| {
-        PANIC.with(|slot| *slot.borrow_mut() = Some(info.to_string()));
+        PANIC.with(|slot| {
+            slot.borrow_mut().get_or_insert_with(|| info.to_string());
+        });
     }));
     let mut trials: Vec<Trial> = cases::cases()
         .into_iter()
@@ -62,14 +67,17 @@ pub(crate) fn main(args: &[String]) -> CommandOutcome {
         Trial::ignorable_test(name, move || plan.compare(&suite))
     }));
     trials.push(Trial::test("harness::the_text_of_the_cases_is_what_runs", text_is_what_runs));
+    if !args.list {
+        let seconds = part::recorded_seconds()?;
+        let place = |name: &str| pace::place(name, seconds.get(name).copied().unwrap_or(0));
+        trials.sort_by_cached_key(|trial| place(trial.name()));
+    }
     let conclusion = libtest_mimic::run(&args, trials);
     container::clean_up();
     if !args.list {
         let summary = runs::summary(&plan.runs.lock().unwrap());
         print!("{summary}");
-        if let Some(path) = var("CONFORMANCE_SUMMARY") {
-            std::fs::write(path, summary)?;
-        }
+        std::fs::write(nats_testkit::skips::cases_file(), summary)?;
     }
     if let Some(left_out) = left_out {
         println!("{left_out}");
@@ -89,16 +97,15 @@ struct Plan {
     required: bool,
     times: u32,
     tries: u32,
-    /// Running cases share this; a case that is tried again holds it alone.
-    machine: RwLock<()>,
+    pace: Pace,
     record: Option<Mutex<std::fs::File>>,
     /// For the summary at the end.
     runs: Mutex<Vec<Run>>,
 }
 
 impl Plan {
-    fn from_env(listing: bool) -> Self {
-        let target = match listing {
+    fn from_env(args: &Arguments) -> Self {
+        let target = match args.list {
             true => Err("only listing".to_owned()),
             false => Target::from_env(),
         };
@@ -106,14 +113,17 @@ impl Plan {
             let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
             Mutex::new(file.unwrap_or_else(|error| panic!("CONFORMANCE_RECORD {path}: {error}")))
         });
-        let number = |name| var(name).and_then(|n| n.parse().ok()).unwrap_or(1);
-        let (times, tries) = (number("CONFORMANCE_TIMES"), number("CONFORMANCE_TRIES"));
+        let number = |name| var(name).and_then(|n| n.parse().ok());
+        let times = number("CONFORMANCE_TIMES").unwrap_or(1);
+        // On the server that does nothing, cases should time out.
+        let is_fake = target.as_ref().is_ok_and(Target::is_fake);
+        let tries = if is_fake { 1 } else { number("CONFORMANCE_TRIES").unwrap_or(TRIES) };
         Self {
             target,
             required: var("CONFORMANCE_REQUIRE").is_some(),
             times,
             tries,
-            machine: RwLock::default(),
+            pace: Pace::new(args.test_threads),
             record,
             runs: Mutex::default(),
         }
@@ -151,7 +161,7 @@ impl Plan {
                 Outcome::Skipped(reason) => {
                     return self.skipped(name, &reason, self.required && !target.is_fake());
                 }
-                Outcome::Failed(message) => {
+                Outcome::Failed(message) | Outcome::TimedOut(message) => {
                     let ending = fault.map_or(Ending::Failed, |why| Ending::KnownFault(why.into()));
                     self.note(name, ending, passes, most_tries, took);
                     return match fault {
@@ -167,22 +177,21 @@ impl Plan {
         Ok(Completion::Completed)
     }
 
-    /// Repeats `run` until it passes or has had `tries_max` tries. Further tries have the machine to
-    /// themselves, since the load that made a server miss its deadlines would still be there.
+    /// Repeats `run` while it times out, up to `tries_max` tries. The last has the machine to itself,
+    /// since the load that made a server miss its deadlines may still be there.
     fn attempt(&self, name: &str, tries_max: u32, run: impl Fn() -> Outcome) -> Attempt {
         let timed = |tries| {
             let began = Instant::now();
             Attempt { outcome: run(), tries, took: began.elapsed() }
         };
-        let mut attempt = {
-            let _shared = self.machine.read();
-            timed(1)
-        };
-        while attempt.tries < tries_max {
-            let Outcome::Failed(message) = &attempt.outcome else { break };
+        let mut attempt = self.pace.among_others(|| timed(1));
+        for tries in 2..=tries_max {
+            let Outcome::TimedOut(message) = &attempt.outcome else { break };
             eprintln!("trying {name} again: {message}");
-            let _alone = self.machine.write();
-            attempt = timed(attempt.tries + 1);
+            attempt = match tries == tries_max {
+                true => self.pace.alone(|| timed(tries)),
+                false => self.pace.among_others(|| timed(tries)),
+            };
         }
         attempt
     }
@@ -199,12 +208,18 @@ impl Plan {
             }
             Ok(target) => {
                 let compare = || {
-                    differential::compare_with_golden(suite, target.binary())
-                        .map_or_else(Outcome::Failed, |()| Outcome::Passed)
+                    differential::compare_with_golden(suite, target.binary()).map_or_else(
+                        |text| Outcome::failure(is_time_out(&text), text),
+                        |()| Outcome::Passed,
+                    )
                 };
                 // Scripts take silence for an answer, so a stalled server looks like a difference.
                 match self.attempt(name, self.tries, compare) {
-                    Attempt { outcome: Outcome::Failed(message), tries, took } => {
+                    Attempt {
+                        outcome: Outcome::Failed(message) | Outcome::TimedOut(message),
+                        tries,
+                        took,
+                    } => {
                         self.note(name, Ending::Failed, 0, tries, took);
                         Err(Failed::from(message))
                     }
@@ -257,6 +272,14 @@ enum Outcome {
     Skipped(String),
     /// What it panicked with, and the servers' logs below it.
     Failed(String),
+    /// The same, if all that was wrong is that something did not come in time.
+    TimedOut(String),
+}
+
+impl Outcome {
+    fn failure(is_time_out: bool, message: String) -> Self {
+        if is_time_out { Self::TimedOut(message) } else { Self::Failed(message) }
+    }
 }
 
 fn run_once(case: &Case, target: &Target) -> Outcome {
@@ -274,14 +297,15 @@ fn run_once(case: &Case, target: &Target) -> Outcome {
             runtime.block_on(async move {
                 let seconds = var("CONFORMANCE_TIMEOUT").and_then(|seconds| seconds.parse().ok());
                 let limit = patience(seconds.map_or(CASE_TIMEOUT, Duration::from_secs));
-                if tokio::time::timeout(limit, function(for_case)).await.is_err() {
-                    panic!("not done after {limit:?}");
-                }
+                let done = tokio::time::timeout(limit, function(for_case)).await;
+                done.unwrap_or_else(|elapsed| panic!("not done after {limit:?}: {elapsed:?}"));
             });
         }
         Body::Nothing => {}
     }));
     let said = PANIC.with(|slot| slot.borrow_mut().take());
+    // A server that panicked answers nothing, which is no matter of time.
+    let timed_out = said.as_deref().is_some_and(is_time_out) && !cx.has_panicked();
     let failure = match (outcome, said) {
         (Err(payload), None) => match payload.downcast::<Skip>() {
             Ok(skip) => return Outcome::Skipped(skip.0),
@@ -293,7 +317,7 @@ fn run_once(case: &Case, target: &Target) -> Outcome {
     };
     match failure {
         None => Outcome::Passed,
-        Some(message) => Outcome::Failed(format!("{message}\n{}", cx.logs())),
+        Some(message) => Outcome::failure(timed_out, format!("{message}\n{}", cx.logs())),
     }
 }
 

@@ -13,9 +13,10 @@
 //!                          this server and the oracle side by side, or the oracle's answers kept
 //! ```
 //!
-//! It works from the text of the cases alone ([`source`]); `record` and `negative` run the program
-//! that it is part of, which has the cases. `diff` is in that program too.
+//! It works from the text of the cases alone ([`source`]); `record`, `negative` and `diff` have cargo
+//! build and run the harness.
 
+#![cfg(feature = "conformance")]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod check;
@@ -40,6 +41,7 @@ mod uses;
 
 use std::error::Error;
 use std::path::Path;
+use std::process::{Command, ExitCode};
 
 use tree::Tree;
 
@@ -55,12 +57,35 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("conformance/tool")
 }
 
+/// Prints the error of an outcome, if it has one.
+pub fn exit_code(outcome: Outcome) -> ExitCode {
+    match outcome.inspect_err(|error| eprintln!("{error}")) {
+        Ok(true) => ExitCode::SUCCESS,
+        _ => ExitCode::FAILURE,
+    }
+}
+
+/// A command that builds the harness, and runs it with the arguments that are added.
+fn harness() -> Command {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.current_dir(root()).args(["test", "--features=conformance", "--test=conformance", "--"]);
+    // What cargo told this program of its package: some libraries are built anew when it changes.
+    for (name, _) in std::env::vars_os() {
+        let is_told = |start: &str| name.as_encoded_bytes().starts_with(start.as_bytes());
+        if is_told("CARGO_PKG_") || is_told("CARGO_MANIFEST_") {
+            cargo.env_remove(name);
+        }
+    }
+    cargo
+}
+
 /// Runs a command.
 pub fn run(command: &str, args: &[String]) -> Outcome {
     let root = root();
     match command {
         "record" => record::record(root, args),
         "negative" => record::negative(),
+        "diff" => Ok(harness().arg("--diff").args(args).status()?.success()),
         "sync" => database::sync(&Tree::read(root)?, &root.join("mappings.db")),
         "report" => report::write(&Tree::read(root)?, &root.join("GAPS.md")),
         "dashboard" => dashboard::write(&Tree::read(root)?, &root.join("target/dashboard")),

@@ -1,13 +1,13 @@
 //! What a run may leave out, because it passed with its present source: everything, or of the slow
 //! cases all but a part. The part prefers the cases of what changed, and is another one the next time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fmt;
 
 use crate::record::ORACLE_TIMES;
 use crate::touched::{self, Area};
-use crate::tree::{Target, Tree};
+use crate::tree::{Target, Tree, read_results};
 
 /// How many seconds make a case slow.
 const SLOW_SECONDS: u32 = 3;
@@ -72,6 +72,17 @@ impl LeftOut {
         Ok(Self { cases: passed.map(|case| case.name.clone()).collect(), ..Self::default() })
     }
 
+    /// All cases that passed on this server with their present source, but for the quick ones of the
+    /// areas that differ from a commit.
+    pub fn untouched_since(commit: &str) -> Result<Self, Box<dyn Error>> {
+        let (areas, seconds) = (touched::since(crate::root(), commit)?, recorded_seconds()?);
+        let mut out = Self::all_that_passed(Target::Rust.name())?;
+        out.cases.retain(|case| {
+            seconds[case] >= SLOW_SECONDS || !areas.iter().any(|area| area.has(case))
+        });
+        Ok(out)
+    }
+
     fn all_but_one_part(number: usize, mut slow: Vec<Slow>, touched: &[&Area]) -> Self {
         let mut groups = Vec::new();
         for area in touched {
@@ -112,6 +123,12 @@ impl LeftOut {
         let all = slow.len();
         self.notes.push(format!("{why}: {running} of {all} cases, part {} of {parts}", part + 1));
     }
+}
+
+/// How many seconds each case took on this server.
+pub fn recorded_seconds() -> Result<BTreeMap<String, u32>, Box<dyn Error>> {
+    let results = read_results(&Target::Rust.path(crate::root()))?;
+    Ok(results.into_iter().map(|(case, result)| (case, result.seconds)).collect())
 }
 
 fn seconds_of(slow: &[Slow]) -> u32 {

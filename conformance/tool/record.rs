@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::Outcome;
@@ -39,7 +38,7 @@ pub(crate) fn record(root: &Path, args: &[String]) -> Outcome {
     }
     let times = times.unwrap_or(if target == Target::Upstream { ORACLE_TIMES } else { 1 });
     let before = hashes(root)?;
-    // Asked before the run: the server is built by now, whatever is committed while it runs.
+    // Asked before the run: the server is built at its start, whatever is committed while it runs.
     let is_full = target == Target::Rust && filter.is_none() && !stale;
     let revision = is_full.then(|| Revision::of(root));
     if let Some(Err(why)) = &revision {
@@ -121,7 +120,7 @@ fn steadied(earlier: u32, seconds: u32) -> u32 {
     if about_right.contains(&seconds) { earlier } else { seconds }
 }
 
-/// Has this program run its cases, all or those without a valid result, and returns what it says of each.
+/// Has the harness run its cases, all or those without a valid result, and returns what it says of each.
 fn run_cases(
     server: &str,
     filter: Option<&str>,
@@ -131,9 +130,8 @@ fn run_cases(
     let folder = tempfile::tempdir()?;
     let record = folder.path().join("runs");
     let quiet = server == "fake";
-    let mut command = Command::new(std::env::current_exe()?);
+    let mut command = crate::harness();
     command
-        .arg("test")
         .args(filter)
         .env("CONFORMANCE_SERVER", server)
         .env("CONFORMANCE_TIMES", times.to_string())
@@ -141,7 +139,7 @@ fn run_cases(
         .env("CONFORMANCE_PART", if stale { "stale" } else { "" });
     if quiet {
         // Nearly all of them fail, and should.
-        command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
+        command.stdout(std::process::Stdio::null());
     }
     command.status()?;
     let text = fs::read_to_string(&record).unwrap_or_default();

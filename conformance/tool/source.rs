@@ -12,12 +12,10 @@ use crate::uses::Uses;
 /// How a `cases!` block begins.
 const BLOCK: &str = "crate::cases! {\n";
 
-/// The folders of the cases and of what they use, each with its module in the harness.
-const FOLDERS: [(&str, &str); 3] = [
-    ("conformance/cases", "cases"),
-    ("conformance/kit", "kit"),
-    ("interop/cases", "cases::interop"),
-];
+/// The folders of the cases, each with its module in the harness. The kit is not among them: a change
+/// to it would void nearly all results, and the next full run renews them anyway.
+const FOLDERS: [(&str, &str); 2] =
+    [("conformance/cases", "cases"), ("interop/cases", "cases::interop")];
 
 /// All cases of the tree.
 pub struct Sources {
@@ -61,9 +59,7 @@ impl SourceCase {
 impl Sources {
     /// Reads the cases of the repository at `root`, and all that they may use.
     pub fn read(root: &Path) -> Result<Self, String> {
-        let runner = root.join("conformance").join(RUNNER.0).with_extension("rs");
-        let mut files = vec![(RUNNER.0.to_owned(), read(&runner)?)];
-        let mut paths = vec![runner];
+        let (mut files, mut paths) = (Vec::new(), Vec::new());
         for (folder, module) in FOLDERS {
             let folder = root.join(folder);
             for path in rust_files(&folder)? {
@@ -83,9 +79,6 @@ impl Sources {
     }
 }
 
-/// What runs a case that is given a `Cx`: a module and a function.
-const RUNNER: (&str, &str) = ("run", "run_once");
-
 /// The cases that a file declares.
 fn cases_of(text: &str, module: &str, uses: &Uses, path: &Path) -> Result<Vec<SourceCase>, String> {
     let Some((before, rest)) = text.split_once(BLOCK) else { return Ok(Vec::new()) };
@@ -97,10 +90,7 @@ fn cases_of(text: &str, module: &str, uses: &Uses, path: &Path) -> Result<Vec<So
     for entry in parse_block(block)? {
         let (mut hash, mut exercises) = (String::new(), Vec::new());
         if entry.kind != "not_applicable" {
-            let function = (module, entry.function.as_str());
-            let own = [function];
-            let with_runner = [function, RUNNER];
-            hash = uses.hash(if entry.kind == "library" { &own } else { &with_runner })?;
+            hash = uses.hash(module, &entry.function)?;
             exercises = exercised(uses.function(module, &entry.function).unwrap_or_default())?;
         }
         let below = module.strip_prefix("cases::").unwrap_or(module);

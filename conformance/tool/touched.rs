@@ -127,7 +127,12 @@ impl Area {
 pub(crate) fn since_full_run(root: &Path) -> Result<Vec<&'static Area>, String> {
     let full = FullRun::read(root).map_err(|error| error.to_string())?;
     let commit = full.ok_or("none is on record")?.revision.commit;
-    Ok(areas_of(&revision::changed_since(root, &commit)?))
+    since(root, &commit)
+}
+
+/// The areas that differ from a commit.
+pub(crate) fn since(root: &Path, commit: &str) -> Result<Vec<&'static Area>, String> {
+    Ok(areas_of(&revision::changed_since(root, commit)?))
 }
 
 fn areas_of(files: &[String]) -> Vec<&'static Area> {

@@ -222,7 +222,7 @@ pub(crate) fn results_text(results: &BTreeMap<String, CaseResult>) -> String {
     text
 }
 
-fn read_results(path: &Path) -> Result<Vec<(String, CaseResult)>, Box<dyn Error>> {
+pub(crate) fn read_results(path: &Path) -> Result<Vec<(String, CaseResult)>, Box<dyn Error>> {
     let mut results = Vec::new();
     if !path.exists() {
         return Ok(results);

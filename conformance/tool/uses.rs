@@ -1,7 +1,7 @@
 //! What a case uses: its function, the items that it names, those that these name, and so on.
 //!
-//! Names are looked up as text. A word means every item of that name in its own file, in the modules
-//! that this file speaks of, and in the kit; after a dot or `::` also every such method of a type
+//! Names are looked up as text. A word means every item of that name in its own file and in the modules
+//! that this file speaks of; after a dot or `::` also every such method of a type
 //! that is in use. Where that is not what the compiler does, it is too much rather than too little.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -47,11 +47,6 @@ struct Words {
     paths: BTreeSet<String>,
 }
 
-/// Whether every file may use the items of a module without naming it.
-fn is_common(module: &str) -> bool {
-    module == "kit" || module.starts_with("kit::")
-}
-
 impl Uses {
     /// Reads files: each a module's path, and its text.
     pub(crate) fn read(files: &[(String, String)]) -> Result<Self, String> {
@@ -76,9 +71,8 @@ impl Uses {
                 table.entry(name.clone()).or_insert_with(Vec::new).push(index);
             }
         }
-        let common: Vec<bool> = files.iter().map(|(path, _)| is_common(path)).collect();
         let links = items.iter().map(|item| {
-            let sees = |home: usize| common[home] || spoken_of[item.module].contains(&home);
+            let sees = |home: usize| spoken_of[item.module].contains(&home);
             let found = item.words.all.iter().filter_map(|word| named.get(word)).flatten();
             let called = item.words.members.iter().filter_map(|word| methods.get(word)).flatten();
             Links {
@@ -97,14 +91,11 @@ impl Uses {
         self.find(module, name).map(|index| self.items[index].code.as_str())
     }
 
-    /// A hash of the code that these functions use, each given by its module and name.
-    pub(crate) fn hash(&self, functions: &[(&str, &str)]) -> Result<String, String> {
-        let mut roots = Vec::new();
-        for (module, name) in functions {
-            let found = self.find(module, name);
-            roots.push(found.ok_or_else(|| format!("no function {name} in {module}"))?);
-        }
-        let reached = self.reached(roots);
+    /// A hash of the code that a function uses.
+    pub(crate) fn hash(&self, module: &str, name: &str) -> Result<String, String> {
+        let root =
+            self.find(module, name).ok_or_else(|| format!("no function {name} in {module}"))?;
+        let reached = self.reached(root);
         let mut digests: Vec<[u8; 32]> =
             reached.into_iter().filter_map(|index| self.links[index].digest).collect();
         // Where code stands does not matter.
@@ -118,13 +109,13 @@ impl Uses {
         found.iter().copied().find(|&index| self.modules[self.items[index].module] == module)
     }
 
-    fn reached(&self, roots: Vec<usize>) -> Vec<usize> {
+    fn reached(&self, root: usize) -> Vec<usize> {
         let mut reached = Vec::new();
         let mut seen = vec![false; self.items.len()];
         let mut types: HashSet<&str> = HashSet::new();
         // Methods that are called, of types that are not in use yet.
         let mut waiting: HashMap<&str, Vec<usize>> = HashMap::new();
-        let mut next = roots;
+        let mut next = vec![root];
         while let Some(index) = next.pop() {
             if std::mem::replace(&mut seen[index], true) {
                 continue;
@@ -387,7 +378,7 @@ fn without_docs(code: TokenStream) -> Vec<TokenTree> {
 mod tests {
     use super::*;
 
-    const KIT: &str = r#"
+    const SHARED: &str = r#"
         /// A server.
         pub(crate) struct Server { port: u16 }
         impl Server {
@@ -408,7 +399,7 @@ mod tests {
     "#;
 
     const CASES: &str = r#"
-        use crate::Server;
+        use crate::cases::servers::Server;
         use super::disk::{CIPHERS, look as see};
         fn starts() { Server::start(); }
         fn asks() { Server::start().get("/").json(); }
@@ -418,7 +409,7 @@ mod tests {
     "#;
 
     const FILES: [(&str, &str); 5] = [
-        ("kit::server", KIT),
+        ("cases::servers", SHARED),
         ("cases::field::full", CASES),
         ("cases::field::disk", "pub fn look() { ring() } fn ring() {} pub const CIPHERS: u8 = 3;"),
         ("cases::field", "mod disk; mod full;"),
@@ -430,7 +421,7 @@ mod tests {
         let hashes = |change: &dyn Fn(&str) -> String| {
             let files = FILES.map(|(module, text)| (module.to_owned(), change(text)));
             let uses = Uses::read(&files).expect("it reads");
-            let hash = |name| uses.hash(&[("cases::field::full", name)]).expect("there is one");
+            let hash = |name| uses.hash("cases::field::full", name).expect("there is one");
             ["starts", "asks", "logs", "reads", "alone"].map(|name| (name, hash(name)))
         };
         assert!(FILES.iter().any(|(_, text)| text.contains(from)), "{from}");
