@@ -1,6 +1,7 @@
 // The types that the modules' JSDoc comments share. Browsers do not load this file.
 
 /** A JSON document of the server, with upstream's field names. */
+// biome-ignore lint/suspicious/noExplicitAny: the server defines these documents
 type Doc = Record<string, any>;
 /** An integer of a document. It is a bigint where a number would not be exact. */
 type Int = number | bigint;
@@ -109,6 +110,7 @@ interface Action {
   /** Builds the request from the fields. What it throws is shown as their problem. */
   request(values: Doc): Outgoing;
   /** Replaces sending the request to an API. What it returns stays in the dialog. */
+  // biome-ignore lint/suspicious/noConfusingVoidType: it may be a function without a result
   send?(request: Outgoing, values: Doc): Promise<Node | void>;
   /** What has happened, perhaps from the API's answer. */
   done: string | ((answer: Doc) => string);

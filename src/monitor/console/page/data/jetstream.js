@@ -214,6 +214,7 @@ async function consumersByJsz(session, { account, stream, consumer }, total, tak
       if (detail && detail.next_consumer === undefined) session.lacksPages = true;
       take([...assetsIn(session, answers, (one) => one.consumer_detail ?? [])]);
       from = detail?.next_consumer;
+      // biome-ignore lint/complexity/useOptionalChain: an empty name must end the loop
     } while (from && from.startsWith(prefix) && !consumer);
   };
   const reads = (await answering(session)).map(read);

@@ -17,7 +17,7 @@ const isMarker = ({ headers }) =>
   headers.some(([name, value]) => (name === 'KV-Operation' && value !== 'PUT') || name === 'Nats-Marker-Reason');
 
 /** @param {Message | undefined} message */
-const valueOf = (message) => (!message || isMarker(message) ? badge('plain', 'deleted') : preview(message.data));
+const valueCell = (message) => (!message || isMarker(message) ? badge('plain', 'deleted') : preview(message.data));
 
 /** @typedef {import('./buckets.js').Bucket} Bucket */
 
@@ -37,7 +37,7 @@ export async function keys(view, bucket) {
     note: rows.length < all.total && `These are ${number(rows.length)} of ${number(all.total)} keys.`,
     columns: [
       { title: 'Key', sort: ({ name }) => name, cell: ({ name }) => h('a', { href: view.link({ key: name, seq: '' }) }, name) },
-      { title: 'Value', kind: 'clip', cell: ({ message }) => valueOf(message) },
+      { title: 'Value', kind: 'clip', cell: ({ message }) => valueCell(message) },
       { title: 'Revision', kind: 'number minor', cell: ({ message }) => message && String(message.seq) },
       { title: 'Changed', kind: 'number minor', cell: ({ message }) => ago(message?.time) },
     ],
@@ -64,7 +64,7 @@ async function history(view, bucket, key) {
     messageView(shown),
     grid([
       { title: 'Revision', kind: 'tight', cell: ({ seq }) => h('a', { href: view.link({ seq: String(seq) }) }, String(seq)) },
-      { title: 'Value', kind: 'clip', cell: valueOf },
+      { title: 'Value', kind: 'clip', cell: valueCell },
       { title: 'Changed', kind: 'number', cell: ({ time }) => ago(time) },
     ], revisions, { current: (revision) => revision === shown }),
   ], [bucket.writable && [editKey(view, key, shown, revisions[0]), !isMarker(revisions[0]) && remove], close]);

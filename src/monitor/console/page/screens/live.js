@@ -44,6 +44,7 @@ class Tap {
   problem = '';
   /** @type {(() => void)[]} */
   #stops = [];
+  // biome-ignore lint/correctness/noUnusedPrivateClassMembers: `||=` reads it
   #drawing = 0;
 
   /** @param {View} view @param {string[]} subjects @param {number} limit */

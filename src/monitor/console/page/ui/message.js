@@ -10,6 +10,7 @@ const SHOWN_MAX = 64 * 1024;
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"(?:\s*:)?|[{[]\s*[}\]]|[{}[\],]|[^\s{}[\],]+/g;
 
 /** @param {string} text */
+// biome-ignore lint/suspicious/noControlCharactersInRegex: they are what marks binary data
 const isBinary = (text) => /[\0-\x08\x0e-\x1f\ufffd]/.test(text.slice(0, -1) || text);
 
 /** Indents and colours JSON token by token, so that numbers stay as they were written. @param {string} text */

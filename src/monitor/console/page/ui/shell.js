@@ -62,6 +62,7 @@ function showKeys() {
 function focusRow(step) {
   /** @type {HTMLElement[]} */
   const links = [...byId('screen').querySelectorAll(/** @type {'a'} */ ('td:first-child a, .finding a'))];
+  // biome-ignore lint/complexity/useIndexOf: the active element need not have the type of a link
   const at = links.findIndex((one) => one === document.activeElement);
   links[Math.min(links.length - 1, Math.max(0, at + step))]?.focus();
 }
