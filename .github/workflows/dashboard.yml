@@ -20,9 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal
-      - run: cargo +stable run --locked --package nats-conformance -- dashboard
-        env:
-          CARGO_PROFILE_DEV_DEBUG: 0
+      - run: cargo +stable run --locked --features conformance --bin conformance -- dashboard
       - uses: actions/upload-pages-artifact@v3
         with:
           path: target/dashboard

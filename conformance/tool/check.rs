@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use crate::record::ORACLE_TIMES;
 use crate::simulator::Search;
 use crate::source::SourceCase;
 use crate::tree::{Target, Tree, results_text};
@@ -116,6 +117,13 @@ fn results(tree: &Tree, problems: &mut Vec<String>) {
                 target.name(),
                 target.name()
             ));
+        }
+    }
+    // CI takes this record's word, and runs no case on the oracle.
+    for case in &tree.cases {
+        let result = tree.current(Target::Upstream, case);
+        if result.is_some_and(|result| result.outcome != "passed" || result.passes < ORACLE_TIMES) {
+            problems.push(format!("{}: has not passed {ORACLE_TIMES} times in a row on the oracle", case.name));
         }
     }
     for target in Target::ALL {

@@ -138,8 +138,8 @@ fn run_cases(
         .env("CONFORMANCE_RECORD", &record)
         .env("CONFORMANCE_PART", if stale { "stale" } else { "" });
     if quiet {
-        // Nearly all of them fail, and should.
-        command.stdout(std::process::Stdio::null());
+        // Nearly all of them wait for a time-out, and should.
+        command.arg("--test-threads=48").stdout(std::process::Stdio::null());
     }
     command.status()?;
     let text = fs::read_to_string(&record).unwrap_or_default();
