@@ -1,6 +1,7 @@
 //! What servers answered, and where two answers differ.
 
-use super::accepted;
+use super::{Work, accepted};
+use crate::kit::TIME_IS_UP;
 
 /// What one server answered to one script.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +45,33 @@ pub(crate) fn differences<'a>(
             })
         })
         .collect()
+}
+
+impl Difference {
+    /// Whether this server said nothing wrong, and only had not said all when the script went on.
+    pub(crate) fn is_late(&self, work: &Work) -> bool {
+        if let Work::Wire(_) = work {
+            return is_beginning(&self.here, &self.upstream);
+        }
+        // The other kinds of scripts write down that they gave up.
+        let marks = [TIME_IS_UP, "< (silent)", "exit none: it still runs"];
+        let mut theirs = self.upstream.lines();
+        let first = self.here.lines().find(|line| theirs.next() != Some(*line));
+        first.is_some_and(|line| marks.iter().any(|mark| line.contains(mark)))
+    }
+}
+
+/// Whether each connection got the beginning of its lines in `whole`, and the log some of its own,
+/// which are sorted.
+fn is_beginning(part: &str, whole: &str) -> bool {
+    let mut due: Vec<&str> = whole.lines().collect();
+    part.lines().all(|line| {
+        let next = match line.starts_with("log: ") {
+            true => due.iter().position(|other| *other == line),
+            false => due.iter().position(|other| other.split('<').next() == line.split('<').next()),
+        };
+        next.is_some_and(|at| due.remove(at) == line)
+    })
 }
 
 impl std::fmt::Display for Difference {

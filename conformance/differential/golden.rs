@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::answers::differences;
 use super::{Answer, Suite};
+use crate::kit::TIME_IS_UP;
 
 fn path(suite: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("differential/golden");
@@ -49,12 +50,14 @@ pub(crate) fn compare_with_golden(suite: &Suite, binary: &Path) -> Result<(), St
         return Err(format!("{kept} answers are kept, {} scripts ran: record again", here.len()));
     }
     let upstream = golden.iter().filter_map(|(name, text)| Some((name.as_str(), text.as_deref()?)));
-    let found = differences(&suite.name, upstream, &here);
-    let meant = |row: Option<&str>| row.is_some();
-    let shown: Vec<String> =
-        found.iter().filter(|d| !meant(d.row)).map(|d| format!("{}::{d}", suite.name)).collect();
+    let mut found = differences(&suite.name, upstream, &here);
+    found.retain(|difference| difference.row.is_none());
+    let shown: Vec<String> = found.iter().map(|d| format!("{}::{d}", suite.name)).collect();
     match shown.len() {
         0 => Ok(()),
+        count if found.iter().all(|difference| difference.is_late(&suite.work)) => {
+            Err(format!("{TIME_IS_UP}: {count} answers had not come\n{}", shown.join("\n")))
+        }
         count => Err(format!("{count} differences\n{}", shown.join("\n"))),
     }
 }

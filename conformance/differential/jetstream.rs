@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::process::Place;
+use super::process::{Place, error_text};
 use super::{Answer, Suite, Work};
 
 /// Requests in a row; what they make is gone after them.
@@ -337,10 +337,10 @@ pub(super) fn ask(
     let config =
         "listen: \"127.0.0.1:-1\"\njetstream { store_dir: '{dir}/js', max_file: 1G, max_mem: 1G }";
     let server = place.start(config, &[])?;
-    let mut client = Client::new(server.client).map_err(|error| error.to_string())?;
+    let mut client = Client::new(server.client).map_err(|error| error_text(&error))?;
     if let Some(stream) = &jetstream.stream {
         let made = client.ask("STREAM.CREATE.A", &stream.to_string());
-        made.map_err(|error| error.to_string())?;
+        made.map_err(|error| error_text(&error))?;
     }
     // What a script made must not matter to the next one.
     let removal =
@@ -354,10 +354,10 @@ pub(super) fn ask(
         let mut text = String::new();
         for (subject, request) in script {
             let answer = client.ask(subject, &request.to_string());
-            let answer = answer.map_err(|error| format!("{name}: {error}"))?;
+            let answer = answer.map_err(|error| format!("{name}: {}", error_text(&error)))?;
             text.push_str(&brief(&answer));
         }
-        client.ask(removal, "").map_err(|error| error.to_string())?;
+        client.ask(removal, "").map_err(|error| error_text(&error))?;
         answers.push(Answer { script: name.clone(), asked: name.replace("; ", "\n"), text });
     }
     Ok(answers)

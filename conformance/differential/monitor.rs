@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::process::Place;
+use super::process::{Place, error_text};
 use super::{Answer, Suite, Work};
 
 /// Requests to one server.
@@ -113,7 +113,7 @@ pub(super) fn ask(
     {
         let request = request.replacen(" /", &format!(" {prefix}/"), 1);
         if wanted(&request) {
-            let text = exchange(addr, &request).unwrap_or_else(|error| format!("{error}\n"));
+            let text = exchange(addr, &request).unwrap_or_else(|error| error_text(&error) + "\n");
             answers.push(Answer { script: request.clone(), asked: request, text });
         }
     }

@@ -1,6 +1,7 @@
 //! A server process: one that ends by itself, or one to connect to.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::mask;
+use crate::kit::TIME_IS_UP;
 
 /// How long a process may take to end, or to be ready.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -115,7 +117,7 @@ impl Place {
             }
             thread::sleep(Duration::from_millis(5));
         }
-        Err(format!("not ready: {}", said()))
+        Err(format!("{TIME_IS_UP}: not ready: {}", said()))
     }
 
     /// Starts a server whose configuration names the address `client`, and does not wait for it.
@@ -161,7 +163,7 @@ impl Running {
                 return Ok(log);
             }
             if Instant::now() > end {
-                return Err(format!("no {texts:?} in {log}"));
+                return Err(format!("{TIME_IS_UP}: no {texts:?} in {log}"));
             }
             thread::sleep(Duration::from_millis(2));
         }
@@ -176,6 +178,14 @@ impl Running {
     /// Whether the process still runs.
     pub(crate) fn alive(&mut self) -> bool {
         matches!(self.process.0.try_wait(), Ok(None))
+    }
+}
+
+/// The text of a connection's error. A read that has waited in vain is a time-out.
+pub(super) fn error_text(error: &std::io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => TIME_IS_UP.to_owned(),
+        _ => error.to_string(),
     }
 }
 

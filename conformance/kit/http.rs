@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::tls::TlsClient;
-use super::{PATIENCE, patience};
+use super::{PATIENCE, patience, timed_out};
 
 /// An answer of the monitoring port.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ pub(crate) async fn get(
     };
     let bytes = tokio::time::timeout(patience(PATIENCE), answer)
         .await
-        .unwrap_or_else(|_| panic!("GET {path}: no answer"))
+        .unwrap_or_else(|_| timed_out(format_args!("GET {path}: no answer")))
         .unwrap_or_else(|error| panic!("GET {path}: {error}"));
     parse(&bytes).unwrap_or_else(|| {
         panic!("GET {path}: not an HTTP response: {:?}", String::from_utf8_lossy(&bytes))

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
+use super::deadline::Deadline;
 use super::log::Log;
-use super::wait::fail;
-use super::{Cx, PATIENCE, Server, Target, patience};
+use super::{Cx, PATIENCE, Server, Target};
 
 /// A server process yet to be started.
 pub(crate) struct Launch {
@@ -111,10 +110,7 @@ impl Launch {
             let (mut process, log) = self.spawn(self.command(config.as_deref()));
             // What a process says before it gives up is for the case to judge.
             log.allow("");
-            match process.exited().await {
-                Some(status) => self.exit(status),
-                None => fail(at, &format!("{:?} did not exit", self.args)),
-            }
+            self.exit(process.exited(at).await)
         }
     }
 
@@ -183,13 +179,15 @@ impl Process {
         self.0.try_wait().expect("a child can be waited for")
     }
 
-    /// Waits until it has ended; `None` when it has not within the kit's patience.
-    pub(super) async fn exited(&mut self) -> Option<ExitStatus> {
-        let end = Instant::now() + patience(PATIENCE);
-        while self.status().is_none() && Instant::now() < end {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+    /// Waits until it has ended.
+    pub(super) async fn exited(&mut self, at: &'static Location<'static>) -> ExitStatus {
+        let deadline = Deadline::new(at, PATIENCE);
+        loop {
+            if let Some(status) = self.status() {
+                return status;
+            }
+            deadline.pause("the server has not ended").await;
         }
-        self.status()
     }
 }
 

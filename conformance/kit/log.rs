@@ -1,7 +1,11 @@
 //! What a server process said.
 
+use std::panic::Location;
 use std::path::PathBuf;
 use std::sync::Mutex;
+
+use super::PATIENCE;
+use super::deadline::Deadline;
 
 /// The captured output of a server (its standard error unless it logs to a file).
 pub(crate) struct Log {
@@ -28,6 +32,28 @@ impl Log {
     /// Keeps what a server said that does not write here itself.
     pub(super) fn keep(&self, text: &[u8]) {
         std::fs::write(&self.path, text).expect("the case's folder is writable");
+    }
+
+    /// The first line that contains the text, of those behind the first `from` bytes.
+    pub(super) fn find(&self, from: usize, contains: &str) -> Option<String> {
+        let text = self.text();
+        text.get(from..)?.lines().find(|line| line.contains(contains)).map(str::to_owned)
+    }
+
+    /// Waits until [`Log::find`] has a line.
+    pub(super) async fn line(
+        &self,
+        at: &'static Location<'static>,
+        from: usize,
+        contains: &str,
+    ) -> String {
+        let deadline = Deadline::new(at, PATIENCE);
+        loop {
+            if let Some(line) = self.find(from, contains) {
+                return line;
+            }
+            deadline.pause(&format!("the log has no line with {contains:?}")).await;
+        }
     }
 
     pub(super) fn allow(&self, contains: &str) {

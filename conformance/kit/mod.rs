@@ -16,6 +16,7 @@
 //! line that the case did not allow.
 
 pub(crate) mod container;
+mod deadline;
 pub(crate) mod http;
 mod launch;
 mod log;
@@ -33,6 +34,7 @@ use tempfile::TempDir;
 
 pub(crate) use container::lan::{Lan, LanHost};
 pub(crate) use container::{Container, ContainerLaunch, Network};
+pub(crate) use deadline::{TIME_IS_UP, in_time, is_time_out, timed_out};
 pub(crate) use http::{Response, shape};
 pub(crate) use launch::{Exit, Launch};
 pub(crate) use raw::{Msg, Raw};

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::tls::TlsClient;
 use super::wait::fail;
-use super::{PATIENCE, patience};
+use super::{PATIENCE, TIME_IS_UP, in_time, patience};
 
 /// A bare connection to a server.
 ///
@@ -253,6 +253,7 @@ impl Raw {
         let at = Location::caller();
         async move {
             let end = tokio::time::Instant::now() + for_long;
+            let mut is_late = false;
             loop {
                 while self.answer_pings && self.buffer.starts_with(b"PING\r\n") {
                     self.pong().await;
@@ -260,6 +261,8 @@ impl Raw {
                 if !b"PING\r\n".starts_with(&self.buffer)
                     || !self.answer_pings && !self.buffer.is_empty()
                 {
+                    // What is read late may also have come late.
+                    in_time!(!is_late, "{at}: expected nothing, read {:?} late", self.seen());
                     fail(at, &format!("expected nothing, got {:?}", self.seen()));
                 }
                 let mut chunk = [0; 4096];
@@ -269,6 +272,7 @@ impl Raw {
                     Ok(Ok(n)) if n > 0 => self.buffer.extend_from_slice(&chunk[..n]),
                     Ok(closed) => fail(at, &format!("expected nothing, but it closed: {closed:?}")),
                 }
+                is_late = tokio::time::Instant::now() > end;
             }
         }
     }
@@ -360,7 +364,7 @@ impl Raw {
     async fn fill(&mut self) -> std::io::Result<usize> {
         let mut chunk = vec![0; 64 * 1024];
         let read = tokio::time::timeout(self.deadline, self.stream.read(&mut chunk));
-        let n = read.await.map_err(|_| std::io::Error::other("nothing came"))??;
+        let n = read.await.map_err(|_| std::io::Error::other(TIME_IS_UP))??;
         self.buffer.extend_from_slice(&chunk[..n]);
         Ok(n)
     }

@@ -4,16 +4,16 @@ use std::net::SocketAddr;
 use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use super::deadline::Deadline;
 use super::launch::{Process, complete};
 use super::log::Log;
 use super::tls::TlsClient;
 use super::wait::{eventually, fail};
-use super::{Cx, PATIENCE, Raw, Response, http, patience};
+use super::{Cx, PATIENCE, Raw, Response, http};
 
 /// A running server; killed when dropped.
 pub(crate) struct Server {
@@ -40,7 +40,7 @@ impl Server {
 
     /// Waits for the ports file, which a server writes once all its listeners accept.
     pub(super) async fn ready(&mut self, ports_dir: &Path) {
-        let end = Instant::now() + patience(PATIENCE);
+        let deadline = Deadline::new(self.at, PATIENCE);
         let suffix = format!("_{}.ports", self.process.id());
         loop {
             if let Some(ports) = read_ports(ports_dir, &suffix) {
@@ -50,10 +50,7 @@ impl Server {
             if let Some(status) = self.process.status() {
                 fail(self.at, &format!("the server ended with {status} while starting"));
             }
-            if Instant::now() >= end {
-                fail(self.at, "the server was not ready in time");
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            deadline.pause("the server is not ready").await;
         }
     }
 
@@ -209,21 +206,7 @@ impl Server {
         from: usize,
         contains: &'a str,
     ) -> impl Future<Output = String> + 'a {
-        let at = Location::caller();
-        async move {
-            let end = Instant::now() + patience(PATIENCE);
-            loop {
-                let text = self.log.text();
-                let fresh = text.get(from..).unwrap_or_default();
-                if let Some(line) = fresh.lines().find(|line| line.contains(contains)) {
-                    return line.to_owned();
-                }
-                if Instant::now() >= end {
-                    fail(at, &format!("no line with {contains:?} in the log"));
-                }
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        }
+        self.log.line(Location::caller(), from, contains)
     }
 
     /// Error lines that contain the text are expected.
@@ -284,12 +267,7 @@ impl Server {
     #[track_caller]
     pub(crate) fn ended(&mut self) -> impl Future<Output = Option<i32>> + '_ {
         let at = Location::caller();
-        async move {
-            match self.process.exited().await {
-                Some(status) => status.code(),
-                None => fail(at, "the server did not end"),
-            }
-        }
+        async move { self.process.exited(at).await.code() }
     }
 }
 

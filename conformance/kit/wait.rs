@@ -9,13 +9,10 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpSocket;
 
 use super::container::Skip;
-use super::patience;
+use super::deadline::{Deadline, back_off, in_time};
 
 /// How long the kit waits for what should come at once, before it gives up.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
-
-/// How often a condition is looked at.
-const INTERVAL: Duration = Duration::from_millis(5);
 
 /// Polls `condition` until it holds; fails the case when it does not within `deadline`.
 #[track_caller]
@@ -25,12 +22,9 @@ pub(crate) fn eventually(
 ) -> impl Future<Output = ()> {
     let at = Location::caller();
     async move {
-        let end = Instant::now() + patience(deadline);
+        let deadline = Deadline::new(at, deadline);
         while !condition().await {
-            if Instant::now() >= end {
-                fail(at, &format!("the condition did not hold within {deadline:?}"));
-            }
-            tokio::time::sleep(INTERVAL).await;
+            deadline.pause("the condition does not hold").await;
         }
     }
 }
@@ -43,14 +37,19 @@ pub(crate) fn never(
 ) -> impl Future<Output = ()> {
     let at = Location::caller();
     async move {
-        let end = Instant::now() + duration;
-        while Instant::now() < end {
+        let began = Instant::now();
+        while began.elapsed() < duration {
             if condition().await {
-                fail(at, "a condition that must never hold came to hold");
+                came_to_hold(at, began + duration);
             }
-            tokio::time::sleep(INTERVAL).await;
+            back_off(began).await;
         }
     }
+}
+
+fn came_to_hold(at: &Location<'_>, end: Instant) -> ! {
+    in_time!(Instant::now() < end, "{at}: the condition holds, but the look at it ended too late");
+    fail(at, "a condition that must never hold came to hold")
 }
 
 /// A port for a server that must know it before it starts, or that restarts. Port -1 in the
