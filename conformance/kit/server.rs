@@ -5,7 +5,7 @@ use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 use super::deadline::Deadline;
@@ -216,9 +216,15 @@ impl Server {
 
     // --- its life
 
+    /// After `STOP` it waits until all threads stand: on a busy machine they go on for a while.
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.process.id() as i32).expect("a process id is not zero");
         kill_process(pid, signal).expect("the server still runs");
+        if signal == Signal::STOP {
+            let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let stood = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), events));
+            stood.expect("a child can be waited for");
+        }
     }
 
     /// Rewrites the configuration, sends SIGHUP, and waits until the server has taken it.
