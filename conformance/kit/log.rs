@@ -29,11 +29,6 @@ impl Log {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Keeps what a server said that does not write here itself.
-    pub(super) fn keep(&self, text: &[u8]) {
-        std::fs::write(&self.path, text).expect("the case's folder is writable");
-    }
-
     /// The first line that contains the text, of those behind the first `from` bytes.
     pub(super) fn find(&self, from: usize, contains: &str) -> Option<String> {
         let text = self.text();

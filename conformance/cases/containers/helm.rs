@@ -1,13 +1,8 @@
 //! The image as the official Helm chart uses it: its arguments, volumes, probes and hooks.
 
 use crate::Cx;
-use crate::kit::{Container, PATIENCE, Raw, eventually};
-use futures_util::StreamExt;
+use crate::kit::{Container, Raw};
 use serde_json::json;
-use testcontainers::ImageExt;
-use testcontainers::bollard::exec::{CreateExecOptions, StartExecResults};
-use testcontainers::core::Mount;
-use testcontainers::core::client::docker_client_instance;
 
 crate::cases! {
     "",
@@ -28,11 +23,6 @@ const CONFIG: &str = r#"{
   "server_name": $SERVER_NAME
 }"#;
 
-/// The name of the case's container.
-fn name(cx: &Cx) -> String {
-    cx.dir().file_name().unwrap().to_string_lossy().into_owned()
-}
-
 /// Replaces the configuration as Kubernetes does, by moving a link to another folder.
 fn publish_config(cx: &Cx, version: &str, text: &str) {
     cx.file(&format!("config/{version}/nats.conf"), text);
@@ -43,38 +33,16 @@ fn publish_config(cx: &Cx, version: &str, text: &str) {
 
 async fn pod(cx: &Cx) -> Container {
     publish_config(cx, "..1", CONFIG);
-    let (name, config) = (name(cx), cx.dir().join("config"));
+    let config = cx.dir().join("config");
     std::os::unix::fs::symlink("..data/nats.conf", config.join("nats.conf")).unwrap();
     let launch = cx.container().args(&["--config", "/etc/nats-config/nats.conf"]);
-    let launch = launch.with(move |request| {
-        request
-            .with_container_name(name)
-            .with_env_var("SERVER_NAME", "nats-0")
-            .with_mount(Mount::bind_mount(config.to_string_lossy(), "/etc/nats-config"))
-            .with_mount(Mount::tmpfs_mount("/var/run/nats"))
-            .with_mount(Mount::tmpfs_mount("/data"))
-    });
-    launch.start().await
+    let launch = launch.mount(&config, "/etc/nats-config").options(&["--env=SERVER_NAME=nats-0"]);
+    launch.options(&["--tmpfs=/var/run/nats", "--tmpfs=/data"]).start().await
 }
 
 /// Runs `nats-server` in the container, found by the image's `PATH`. It must have nothing to say.
-async fn exec(cx: &Cx, argument: &str) {
-    let docker = docker_client_instance().await.unwrap();
-    let options = CreateExecOptions {
-        cmd: Some(vec!["nats-server", argument]),
-        attach_stdout: Some(true),
-        attach_stderr: Some(true),
-        ..Default::default()
-    };
-    let id = docker.create_exec(&name(cx), options).await.unwrap().id;
-    if let StartExecResults::Attached { mut output, .. } =
-        docker.start_exec(&id, None).await.unwrap()
-    {
-        let said = output.next().await;
-        assert!(said.is_none(), "{said:?}");
-    }
-    eventually(PATIENCE, async || docker.inspect_exec(&id).await.unwrap().exit_code == Some(0))
-        .await;
+async fn exec(pod: &Container, argument: &str) {
+    assert_eq!(pod.exec(&["nats-server", argument]).await, "");
 }
 
 async fn probes(cx: Cx) {
@@ -95,7 +63,7 @@ async fn lame_duck_before_the_stop(cx: Cx) {
     let mut c = Raw::tcp(pod.addr().await).await;
     c.connect(json!({"verbose": false, "protocol": 1})).await;
     c.flush().await;
-    exec(&cx, "-sl=ldm=/var/run/nats/nats.pid").await;
+    exec(&pod, "-sl=ldm=/var/run/nats/nats.pid").await;
     while c.info().await["ldm"] != true {}
     pod.signal("TERM").await;
     pod.log_line("Trapped \"terminated\" signal").await;
@@ -110,7 +78,7 @@ async fn reload_by_the_pid_file(cx: Cx) {
     let pod = pod(&cx).await;
     let mut c = pod.raw().await;
     publish_config(&cx, "..2", &CONFIG.replace("1000", "2000"));
-    exec(&cx, "-sl=reload=/var/run/nats/nats.pid").await;
+    exec(&pod, "-sl=reload=/var/run/nats/nats.pid").await;
     pod.log_line("Reloaded server configuration").await;
     c.send(format!("PUB foo 2000\r\n{}\r\n", "x".repeat(2000))).await;
     c.flush().await;

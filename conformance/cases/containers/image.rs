@@ -1,10 +1,8 @@
 //! The image as operators make it: the executable, a configuration, nothing else.
 
 use futures_util::StreamExt;
-use testcontainers::ImageExt;
 
 use crate::Cx;
-use crate::kit::container::Request;
 
 crate::cases! {
     "",
@@ -17,13 +15,8 @@ crate::cases! {
 }
 
 /// What a careful operator takes away from a container.
-fn hardened(request: Request) -> Request {
-    request
-        .with_readonly_rootfs(true)
-        .with_user("65534:65534")
-        .with_cap_drop("ALL")
-        .with_security_opt("no-new-privileges")
-}
+const HARDENED: &[&str] =
+    &["--read-only", "--user=65534:65534", "--cap-drop=ALL", "--security-opt=no-new-privileges"];
 
 async fn with_nothing_but_the_server(cx: Cx) {
     crate::exercises!("http_endpoints", "/healthz|js-server-only");
@@ -40,7 +33,7 @@ async fn with_nothing_but_the_server(cx: Cx) {
 
 async fn with_the_least_rights(cx: Cx) {
     crate::exercises!("signals", "SIGTERM");
-    let server = cx.container().with(hardened).start().await;
+    let server = cx.container().options(HARDENED).start().await;
     let log = server.log().await;
     for line in [
         "[1] ",
@@ -76,7 +69,7 @@ async fn with_the_least_rights(cx: Cx) {
 
 async fn pid_file_on_a_read_only_root(cx: Cx) {
     crate::exercises!("log_lines", "FTL|Could not write pidfile: %v");
-    let container = cx.container().config("pid_file: /nats.pid").with(hardened);
+    let container = cx.container().config("pid_file: /nats.pid").options(HARDENED);
     let exit = container.run().await;
     assert_eq!(exit.code, Some(1));
     let line = "[FTL] Could not write pidfile: open /nats.pid: read-only file system";
@@ -85,7 +78,7 @@ async fn pid_file_on_a_read_only_root(cx: Cx) {
 
 async fn store_on_a_read_only_root(cx: Cx) {
     crate::exercises!("config_keys", "jetstream|store");
-    let exit = cx.container().config("jetstream { store_dir: / }").with(hardened).run().await;
+    let exit = cx.container().config("jetstream { store_dir: / }").options(HARDENED).run().await;
     assert_eq!(exit.code, Some(1));
     let line = "could not create storage directory - mkdir /jetstream: read-only file system";
     assert!(exit.stderr.contains(line), "{}", exit.stderr);
@@ -93,7 +86,7 @@ async fn store_on_a_read_only_root(cx: Cx) {
 
 async fn log_file_on_a_read_only_root(cx: Cx) {
     crate::exercises!("config_keys", "top|logfile");
-    let exit = cx.container().config("log_file: /nats.log").with(hardened).run().await;
+    let exit = cx.container().config("log_file: /nats.log").options(HARDENED).run().await;
     assert_eq!(exit.code, Some(1));
     let line = "error opening file: open /nats.log: read-only file system";
     assert!(exit.stderr.trim_end().ends_with(line), "{}", exit.stderr);
@@ -101,7 +94,7 @@ async fn log_file_on_a_read_only_root(cx: Cx) {
 
 async fn ports_file_on_a_read_only_root(cx: Cx) {
     crate::exercises!("log_lines", "ERR|Error writing ports file (%s): %v");
-    let server = cx.container().config("ports_file_dir: /").with(hardened).start().await;
+    let server = cx.container().config("ports_file_dir: /").options(HARDENED).start().await;
     server.allow_errors("Error writing ports file");
     let line = server.log_line("[ERR]").await;
     let path = "/nats-server_1.ports";

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use testcontainers::ImageExt;
-
 use crate::Cx;
 use crate::kit::{PATIENCE, Raw, eventually};
 
@@ -17,18 +15,11 @@ async fn processors_and_memory_of_the_container(cx: Cx) {
     crate::exercises!("http_fields", "/varz|cores", "/varz|mem");
     const MEMORY: i64 = 64 << 20;
     let all = cx.container().start().await.varz().await;
-    let limited = cx.container().with(|request| {
-        request.with_host_config_modifier(|host| {
-            host.cpuset_cpus = Some("0".to_owned());
-            host.memory = Some(MEMORY);
-        })
-    });
+    let limited = cx.container().options(&["--cpuset-cpus=0", &format!("--memory={MEMORY}")]);
     let varz = limited.start().await.varz().await;
     assert_eq!(varz["cores"], 1);
     // A share of the processors' time changes nothing of how many there are.
-    let shared = cx.container().with(|request| {
-        request.with_host_config_modifier(|host| host.nano_cpus = Some(500_000_000))
-    });
+    let shared = cx.container().options(&["--cpus=0.5"]);
     assert_eq!(shared.start().await.varz().await["cores"], all["cores"]);
     let threads = |varz: &serde_json::Value| varz["gomaxprocs"].as_u64().expect("a number");
     assert!((1..=threads(&all)).contains(&threads(&varz)), "{varz}");
@@ -43,7 +34,7 @@ async fn descriptors_run_out(cx: Cx) {
     let limited = cx
         .container()
         .network(&network)
-        .with(|request| request.with_ulimit("nofile", DESCRIPTORS, Some(DESCRIPTORS)));
+        .options(&[&format!("--ulimit=nofile={DESCRIPTORS}:{DESCRIPTORS}")]);
     let server = limited.start().await;
     server.allow_errors("Temporary Client Accept Error");
     let addr = server.addr().await;

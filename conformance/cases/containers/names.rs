@@ -1,8 +1,5 @@
 //! Names instead of addresses in the configuration.
 
-use testcontainers::ImageExt;
-use testcontainers::core::Mount;
-
 use crate::Cx;
 use crate::kit::ContainerLaunch;
 
@@ -19,7 +16,7 @@ async fn its_own_host_name(cx: Cx) {
     let network = cx.network().await;
     for config in ["host: queue-7", "listen: \"queue-7:4222\""] {
         let server = cx.container().config(config).network(&network);
-        let server = server.with(|request| request.with_hostname("queue-7")).start().await;
+        let server = server.options(&["--hostname=queue-7"]).start().await;
         server.log_line("Listening for client connections on queue-7:4222").await;
         let mut client = server.raw().await;
         client.flush().await;
@@ -34,13 +31,9 @@ async fn whatever_the_system_looks_names_up_with(cx: Cx) {
     let network = cx.network().await;
     let name = format!("orders-{}", std::process::id());
     let modules = "hosts: files myhostname [UNAVAIL=return] dns\n";
-    let modules = cx.file("nsswitch.conf", modules).to_string_lossy().into_owned();
+    let modules = cx.file("nsswitch.conf", modules);
     let server = cx.container().config(&format!("host: {name}")).network(&network);
-    let named = name.clone();
-    let server = server.with(move |request| {
-        let mount = Mount::bind_mount(modules, "/etc/nsswitch.conf");
-        request.with_container_name(named).with_mount(mount)
-    });
+    let server = server.options(&["--name", &name]).mount(&modules, "/etc/nsswitch.conf");
     let server = server.start().await;
     server.log_line(&format!("Listening for client connections on {name}:4222")).await;
     server.raw().await.flush().await;
@@ -55,7 +48,7 @@ async fn a_name_that_nobody_knows(cx: Cx) {
 
 async fn a_name_and_nobody_to_ask(cx: Cx) {
     crate::exercises!("log_lines", "FTL|Error listening on port: %s, %q");
-    let reason = refused(cx.container().with(|request| request.with_network("none"))).await;
+    let reason = refused(cx.container().options(&["--network=none"])).await;
     assert!(!reason.contains("no such host"), "{reason}");
 }
 

@@ -5,8 +5,6 @@ use crate::cases::traffic::routes_settle;
 use crate::kit::Raw;
 use serde_json::json;
 use std::net::SocketAddr;
-use testcontainers::ImageExt;
-use testcontainers::core::Mount;
 
 crate::cases! {
     "server/routes_test.go",
@@ -26,11 +24,12 @@ async fn one_name_for_all_servers(cx: Cx) {
     // Without this, the C library reads only the first line for a name.
     let multi = cx.file("host.conf", "multi on\n");
     let config = "debug: true, cluster { name: C, port: 6222, routes: ['nats://servers:6222'] }";
-    let joining = cx.container().config(config).network(&network).with(move |request| {
-        request
-            .with_mount(Mount::bind_mount(hosts.to_string_lossy(), "/etc/hosts"))
-            .with_mount(Mount::bind_mount(multi.to_string_lossy(), "/etc/host.conf"))
-    });
+    let joining = cx
+        .container()
+        .config(config)
+        .network(&network)
+        .mount(&hosts, "/etc/hosts")
+        .mount(&multi, "/etc/host.conf");
     let joining = joining.start().await;
     seed.allow_errors("Error trying to connect to route");
     seed.allow_errors("Error flushing: ");
@@ -49,11 +48,12 @@ async fn any_address_of_a_name(cx: Cx) {
     let multi = cx.file("host.conf", "multi on\n");
     let config = "connect_error_reports: 1
         leafnodes { reconnect: '10ms', remotes: [{url: 'nats://hubs:7422'}] }";
-    let node = cx.container().config(config).network(&network).with(move |request| {
-        request
-            .with_mount(Mount::bind_mount(hosts.to_string_lossy(), "/etc/hosts"))
-            .with_mount(Mount::bind_mount(multi.to_string_lossy(), "/etc/host.conf"))
-    });
+    let node = cx
+        .container()
+        .config(config)
+        .network(&network)
+        .mount(&hosts, "/etc/hosts")
+        .mount(&multi, "/etc/host.conf");
     let node = node.start().await;
     node.allow_errors("Error trying to connect as leafnode");
     for last in 2..=4 {

@@ -6,10 +6,9 @@ use async_nats::ConnectOptions;
 use futures_util::StreamExt;
 
 use serde_json::json;
-use testcontainers::ImageExt;
 
 use crate::Cx;
-use crate::kit::container::{Container, Network, Request};
+use crate::kit::container::{Container, Network};
 use crate::kit::{PATIENCE, Raw, eventually};
 
 crate::cases! {
@@ -91,10 +90,8 @@ struct Flood {
 impl Flood {
     async fn begin(cx: &Cx, config: &str) -> Self {
         let (near, far) = (cx.network().await, cx.network().await);
-        let limited =
-            |request: Request| request.with_host_config_modifier(|host| host.memory = Some(MEMORY));
-        let server = cx.container().config(config).network(&near).network(&far).with(limited);
-        let server = server.start().await;
+        let server = cx.container().config(config).network(&near).network(&far);
+        let server = server.options(&[&format!("--memory={MEMORY}")]).start().await;
         let mut stays = server.raw_in(&near).await;
         let mut goes = server.raw_in(&far).await;
         for raw in [&mut stays, &mut goes] {

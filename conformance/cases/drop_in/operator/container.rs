@@ -7,7 +7,6 @@ use nats_server::base::Env;
 use nats_server::base::container::cgroup_memory_limit;
 use serde_json::json;
 use std::path::Path;
-use testcontainers::ImageExt;
 
 crate::cases! {
     "",
@@ -82,10 +81,8 @@ fn limits_of_both_kinds_of_cgroup() {
 
 async fn memory_streams_fit_the_container(cx: Cx) {
     const MEMORY: i64 = 128 << 20;
-    let limited = cx.container().with(|request| {
-        let request = request.with_cmd(["-js", "-m", "8222"]);
-        request.with_host_config_modifier(|host| host.memory = Some(MEMORY))
-    });
+    let limited =
+        cx.container().args(&["-js", "-m", "8222"]).options(&[&format!("--memory={MEMORY}")]);
     let varz = limited.start().await.varz().await;
     assert_eq!(varz["jetstream"]["config"]["max_memory"] == MEMORY / 4 * 3, !cx.on_upstream());
 }
