@@ -7,6 +7,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::BoxFuture;
+
 use super::deadline::Deadline;
 use super::log::Log;
 use super::{Cx, PATIENCE, Server, Target};
@@ -67,9 +69,9 @@ impl Launch {
 
     /// Starts the server and returns when it accepts connections.
     #[track_caller]
-    pub(crate) fn start(self) -> impl Future<Output = Server> + use<> {
+    pub(crate) fn start(self) -> BoxFuture<'static, Server> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let own = self.folder().join("ports");
             let ports_dir = self.ports_dir.clone().unwrap_or_else(|| own.clone());
             std::fs::create_dir_all(&ports_dir).expect("the case's folder is writable");
@@ -82,14 +84,14 @@ impl Launch {
             let mut server = Server::new(self.cx.clone(), process, config, log, at);
             server.ready(&ports_dir).await;
             server
-        }
+        })
     }
 
     /// Starts another server than the one under test, in the case's folder and with its logs.
     #[track_caller]
-    pub(crate) fn start_as(self, target: &Target) -> impl Future<Output = Server> + use<> {
+    pub(crate) fn start_as(self, target: &Target) -> BoxFuture<'static, Server> {
         let (at, mut command) = (Location::caller(), target.command());
-        async move {
+        Box::pin(async move {
             let (folder, config) = (self.folder(), self.write_config());
             command.arg("-c").arg(config.as_ref().expect("a configuration"));
             command.arg("--ports_file_dir").arg(&folder).args(&self.args).envs(self.env.clone());
@@ -97,21 +99,21 @@ impl Launch {
             let mut server = Server::new(self.cx, process, config, log, at);
             server.ready(&folder).await;
             server
-        }
+        })
     }
 
     /// Runs the server until it exits by itself.
     #[track_caller]
-    pub(crate) fn run(self) -> impl Future<Output = Exit> + use<> {
+    pub(crate) fn run(self) -> BoxFuture<'static, Exit> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             std::fs::create_dir_all(self.folder()).expect("the case's folder is writable");
             let config = self.write_config();
             let (mut process, log) = self.spawn(self.command(config.as_deref()));
             // What a process says before it gives up is for the case to judge.
             log.allow("");
             self.exit(process.exited(at).await)
-        }
+        })
     }
 
     fn folder(&self) -> PathBuf {

@@ -14,6 +14,9 @@
 //! Every wait has a deadline ([`PATIENCE`]) and says what it waited for. Servers are killed when
 //! dropped; their logs are kept, shown when the case fails, and fail it when they hold an error
 //! line that the case did not allow.
+//!
+//! Much-used functions return boxed futures. Otherwise their states would be part of each case's
+//! own, for the compiler to lay out and check thousands of times.
 
 pub(crate) mod container;
 mod deadline;
@@ -30,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::BoxFuture;
 use tempfile::TempDir;
 
 pub(crate) use container::lan::{Lan, LanHost};
@@ -66,25 +70,25 @@ impl Cx {
     /// listens on a free port of 127.0.0.1 and monitors on another unless the text says
     /// otherwise; `{dir}` in the text is the case's folder.
     #[track_caller]
-    pub(crate) fn server(&self, config: &str) -> impl Future<Output = Server> + use<> {
+    pub(crate) fn server(&self, config: &str) -> BoxFuture<'static, Server> {
         self.launch().config(config).start()
     }
 
     /// Starts a server with these arguments and no configuration file of the kit's making.
     #[track_caller]
-    pub(crate) fn server_args(&self, args: &[&str]) -> impl Future<Output = Server> + use<> {
+    pub(crate) fn server_args(&self, args: &[&str]) -> BoxFuture<'static, Server> {
         self.launch().args(args).start()
     }
 
     /// Runs the server with these arguments until it exits by itself.
     #[track_caller]
-    pub(crate) fn run(&self, args: &[&str]) -> impl Future<Output = Exit> + use<> {
+    pub(crate) fn run(&self, args: &[&str]) -> BoxFuture<'static, Exit> {
         self.launch().args(args).run()
     }
 
     /// `nats-server -t -c` on this configuration, as it stands.
     #[track_caller]
-    pub(crate) fn check_config(&self, config: &str) -> impl Future<Output = Exit> + use<> {
+    pub(crate) fn check_config(&self, config: &str) -> BoxFuture<'static, Exit> {
         let path = self.file("checked.conf", config);
         self.run(&["-t", "-c", path.to_str().expect("a UTF-8 path")])
     }
@@ -100,8 +104,8 @@ impl Cx {
     }
 
     /// A network for containers, with nothing else in it but this host.
-    pub(crate) async fn network(&self) -> Network {
-        Network::new(self.target()).await
+    pub(crate) fn network(&self) -> BoxFuture<'_, Network> {
+        Box::pin(async move { Network::new(self.target()).await })
     }
 
     /// Writes a file into the case's folder.

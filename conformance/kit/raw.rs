@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::panic::Location;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use regex::Regex;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -47,18 +48,22 @@ impl Msg {
 }
 
 impl Raw {
-    pub(crate) async fn tcp(addr: SocketAddr) -> Self {
-        let stream = TcpStream::connect(addr).await.unwrap_or_else(|e| panic!("{addr}: {e}"));
-        stream.set_nodelay(true).expect("a fresh socket takes options");
-        Self::over(stream)
+    pub(crate) fn tcp(addr: SocketAddr) -> BoxFuture<'static, Self> {
+        Box::pin(async move {
+            let stream = TcpStream::connect(addr).await.unwrap_or_else(|e| panic!("{addr}: {e}"));
+            stream.set_nodelay(true).expect("a fresh socket takes options");
+            Self::over(stream)
+        })
     }
 
     /// The next connection that a server makes to this port.
-    pub(crate) async fn accepted(listener: &TcpListener) -> Self {
-        let accepted = tokio::time::timeout(patience(PATIENCE), listener.accept()).await;
-        let (stream, _) = accepted.expect("nobody connected").expect("a connection");
-        stream.set_nodelay(true).expect("a fresh socket takes options");
-        Self::over(stream)
+    pub(crate) fn accepted(listener: &TcpListener) -> BoxFuture<'_, Self> {
+        Box::pin(async move {
+            let accepted = tokio::time::timeout(patience(PATIENCE), listener.accept()).await;
+            let (stream, _) = accepted.expect("nobody connected").expect("a connection");
+            stream.set_nodelay(true).expect("a fresh socket takes options");
+            Self::over(stream)
+        })
     }
 
     fn over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Self {
@@ -78,73 +83,86 @@ impl Raw {
     }
 
     /// Continues as TLS.
-    pub(crate) async fn start_tls(&mut self, tls: &TlsClient) {
-        assert!(self.buffer.is_empty(), "unread before TLS: {:?}", self.seen());
-        let plain = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
-        self.stream = Box::new(tls.handshake(plain).await.unwrap_or_else(|e| panic!("TLS: {e}")));
+    pub(crate) fn start_tls<'a>(&'a mut self, tls: &'a TlsClient) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            assert!(self.buffer.is_empty(), "unread before TLS: {:?}", self.seen());
+            let plain = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
+            self.stream =
+                Box::new(tls.handshake(plain).await.unwrap_or_else(|e| panic!("TLS: {e}")));
+        })
     }
 
     /// Starts TLS and returns why that failed, at the handshake or at the first read.
-    pub(crate) async fn start_tls_refused(mut self, tls: &TlsClient) -> String {
-        match tls.handshake(self.stream).await {
-            Err(error) => error.to_string(),
-            Ok(stream) => {
-                self.stream = Box::new(stream);
-                match self.fill().await {
-                    Ok(0) => "closed".to_owned(),
-                    Ok(_) => panic!("TLS was accepted, and this came: {:?}", self.seen()),
-                    Err(error) => error.to_string(),
+    pub(crate) fn start_tls_refused(mut self, tls: &TlsClient) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            match tls.handshake(self.stream).await {
+                Err(error) => error.to_string(),
+                Ok(stream) => {
+                    self.stream = Box::new(stream);
+                    match self.fill().await {
+                        Ok(0) => "closed".to_owned(),
+                        Ok(_) => panic!("TLS was accepted, and this came: {:?}", self.seen()),
+                        Err(error) => error.to_string(),
+                    }
                 }
             }
-        }
+        })
     }
 
     // --- sending
 
     /// Sends these bytes as they are.
     pub(crate) async fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        if let Err(error) = self.try_send(bytes).await {
+        if let Err(error) = self.write(bytes.as_ref()).await {
             panic!("sending: {error}");
         }
     }
 
     /// [`Raw::send`] to a server that may have closed.
     pub(crate) async fn try_send(&mut self, bytes: impl AsRef<[u8]>) -> std::io::Result<()> {
-        self.stream.write_all(bytes.as_ref()).await?;
-        self.stream.flush().await
+        self.write(bytes.as_ref()).await
+    }
+
+    fn write<'a>(&'a mut self, bytes: &'a [u8]) -> BoxFuture<'a, std::io::Result<()>> {
+        Box::pin(async move {
+            self.stream.write_all(bytes).await?;
+            self.stream.flush().await
+        })
     }
 
     /// Reads INFO if that was not done, and sends CONNECT with these options.
-    pub(crate) async fn connect(&mut self, options: Value) {
-        if self.info.is_null() {
-            self.info().await;
-        }
-        self.send(format!("CONNECT {options}\r\n")).await;
+    pub(crate) fn connect(&mut self, options: Value) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.info.is_null() {
+                self.info().await;
+            }
+            self.send(format!("CONNECT {options}\r\n")).await;
+        })
     }
 
     /// Sends PING and waits for its PONG: all that was sent before has been processed. Nothing
     /// else may come first.
     #[track_caller]
-    pub(crate) fn flush(&mut self) -> impl Future<Output = ()> + '_ {
+    pub(crate) fn flush(&mut self) -> BoxFuture<'_, ()> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             self.send("PING\r\n").await;
             self.expect_at(at, "PONG\r\n").await;
-        }
+        })
     }
 
     // --- reading
 
     /// The next line must be INFO; returns its JSON.
     #[track_caller]
-    pub(crate) fn info(&mut self) -> impl Future<Output = Value> + '_ {
+    pub(crate) fn info(&mut self) -> BoxFuture<'_, Value> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let line = self.line(at, false).await;
             let json = line.strip_prefix("INFO ").and_then(|json| serde_json::from_str(json).ok());
             self.info = json.unwrap_or_else(|| fail(at, &format!("expected INFO, got {line:?}")));
             self.info.clone()
-        }
+        })
     }
 
     /// The INFO read last.
@@ -154,18 +172,15 @@ impl Raw {
 
     /// The next bytes must be exactly these.
     #[track_caller]
-    pub(crate) fn expect<'a>(&'a mut self, want: &'a str) -> impl Future<Output = ()> + 'a {
-        self.expect_at(Location::caller(), want)
+    pub(crate) fn expect<'a>(&'a mut self, want: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(self.expect_at(Location::caller(), want))
     }
 
     /// The next line must match; returns its groups, the whole line first.
     #[track_caller]
-    pub(crate) fn expect_re<'a>(
-        &'a mut self,
-        pattern: &'a str,
-    ) -> impl Future<Output = Vec<String>> + 'a {
+    pub(crate) fn expect_re<'a>(&'a mut self, pattern: &'a str) -> BoxFuture<'a, Vec<String>> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let regex = Regex::new(pattern).unwrap_or_else(|error| fail(at, &error.to_string()));
             let line = self.line(at, !regex.is_match("PING")).await;
             let Some(captures) = regex.captures(&line) else {
@@ -174,84 +189,84 @@ impl Raw {
             let text =
                 |group: Option<regex::Match<'_>>| group.map_or("", |g| g.as_str()).to_owned();
             captures.iter().map(text).collect()
-        }
+        })
     }
 
     /// The next line must be `-ERR '<text>'`.
     #[track_caller]
-    pub(crate) fn expect_err<'a>(&'a mut self, text: &'a str) -> impl Future<Output = ()> + 'a {
+    pub(crate) fn expect_err<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, ()> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let line = self.line(at, true).await;
             if line != format!("-ERR '{text}'") {
                 fail(at, &format!("expected -ERR '{text}', got {line:?}"));
             }
-        }
+        })
     }
 
     /// The next line, whatever it is, without its line end.
     #[track_caller]
-    pub(crate) fn read_line(&mut self) -> impl Future<Output = String> + '_ {
+    pub(crate) fn read_line(&mut self) -> BoxFuture<'_, String> {
         let at = Location::caller();
-        async move { self.line(at, false).await }
+        Box::pin(async move { self.line(at, false).await })
     }
 
     /// The next line must begin a message.
     #[track_caller]
-    pub(crate) fn read_msg(&mut self) -> impl Future<Output = Msg> + '_ {
+    pub(crate) fn read_msg(&mut self) -> BoxFuture<'_, Msg> {
         let at = Location::caller();
-        async move { self.msg(at).await }
+        Box::pin(async move { self.msg(at).await })
     }
 
     /// As many messages, one after the other.
     #[track_caller]
-    pub(crate) fn read_msgs(&mut self, count: usize) -> impl Future<Output = Vec<Msg>> + '_ {
+    pub(crate) fn read_msgs(&mut self, count: usize) -> BoxFuture<'_, Vec<Msg>> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let mut msgs = Vec::with_capacity(count);
             while msgs.len() < count {
                 msgs.push(self.msg(at).await);
             }
             msgs
-        }
+        })
     }
 
     /// The next bytes, whatever they are; they stay to be read.
     #[track_caller]
-    pub(crate) fn first_bytes(&mut self, count: usize) -> impl Future<Output = Vec<u8>> + '_ {
+    pub(crate) fn first_bytes(&mut self, count: usize) -> BoxFuture<'_, Vec<u8>> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             while self.buffer.len() < count {
                 self.more(at, "the first bytes of an answer").await;
             }
             self.buffer[..count].to_vec()
-        }
+        })
     }
 
     /// The server must close, and send nothing before that.
     #[track_caller]
-    pub(crate) fn expect_closed(&mut self) -> impl Future<Output = ()> + '_ {
+    pub(crate) fn expect_closed(&mut self) -> BoxFuture<'_, ()> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let rest = self.drain(at).await;
             if !rest.is_empty() {
                 fail(at, &format!("expected the connection to close, got {rest:?}"));
             }
-        }
+        })
     }
 
     /// The server must close; returns what it sent before that.
     #[track_caller]
-    pub(crate) fn read_to_close(&mut self) -> impl Future<Output = String> + '_ {
+    pub(crate) fn read_to_close(&mut self) -> BoxFuture<'_, String> {
         let at = Location::caller();
-        async move { self.drain(at).await }
+        Box::pin(async move { self.drain(at).await })
     }
 
     /// Nothing may come for this long (the server's PINGs aside), nor may it close.
     #[track_caller]
-    pub(crate) fn expect_nothing(&mut self, for_long: Duration) -> impl Future<Output = ()> + '_ {
+    pub(crate) fn expect_nothing(&mut self, for_long: Duration) -> BoxFuture<'_, ()> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let end = tokio::time::Instant::now() + for_long;
             let mut is_late = false;
             loop {
@@ -274,7 +289,7 @@ impl Raw {
                 }
                 is_late = tokio::time::Instant::now() > end;
             }
-        }
+        })
     }
 
     // --- inside

@@ -5,6 +5,7 @@ use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
@@ -98,56 +99,73 @@ impl Server {
     // --- connections
 
     /// A bare connection; nothing is read or sent yet.
-    pub(crate) async fn raw(&self) -> Raw {
-        Raw::tcp(self.addr()).await
+    pub(crate) fn raw(&self) -> BoxFuture<'_, Raw> {
+        Raw::tcp(self.addr())
     }
 
     /// A bare connection that has read INFO and sent `CONNECT {"verbose":false}` and so on, as
     /// most Go tests begin.
-    pub(crate) async fn raw_connected(&self) -> Raw {
-        let mut raw = self.raw().await;
-        let options =
-            serde_json::json!({"verbose": false, "pedantic": false, "tls_required": false});
-        raw.connect(options).await;
-        raw
+    pub(crate) fn raw_connected(&self) -> BoxFuture<'_, Raw> {
+        Box::pin(async move {
+            let mut raw = self.raw().await;
+            let options =
+                serde_json::json!({"verbose": false, "pedantic": false, "tls_required": false});
+            raw.connect(options).await;
+            raw
+        })
     }
 
     /// A connection that reads INFO in the clear and then speaks TLS; the INFO is in
     /// [`Raw::last_info`].
-    pub(crate) async fn raw_tls(&self, tls: &TlsClient) -> Raw {
-        let mut raw = self.raw().await;
-        raw.info().await;
-        raw.start_tls(tls).await;
-        raw
+    pub(crate) fn raw_tls<'a>(&'a self, tls: &'a TlsClient) -> BoxFuture<'a, Raw> {
+        Box::pin(async move {
+            let mut raw = self.raw().await;
+            raw.info().await;
+            raw.start_tls(tls).await;
+            raw
+        })
     }
 
     /// A real client. Its options are async-nats's own.
-    pub(crate) async fn client_with(
+    pub(crate) fn client_with(
         &self,
         options: async_nats::ConnectOptions,
-    ) -> async_nats::Client {
-        options.connect(self.url()).await.unwrap_or_else(|error| fail(self.at, &error.to_string()))
+    ) -> BoxFuture<'_, async_nats::Client> {
+        Box::pin(async move {
+            options
+                .connect(self.url())
+                .await
+                .unwrap_or_else(|error| fail(self.at, &error.to_string()))
+        })
     }
 
-    pub(crate) async fn client(&self) -> async_nats::Client {
-        self.client_with(async_nats::ConnectOptions::new()).await
+    pub(crate) fn client(&self) -> BoxFuture<'_, async_nats::Client> {
+        self.client_with(async_nats::ConnectOptions::new())
     }
 
     // --- monitoring
 
     /// `GET path` on the monitoring port.
-    pub(crate) async fn get(&self, path: &str) -> Response {
-        self.get_with(path, "").await
+    pub(crate) fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Response> {
+        self.get_with(path, "")
     }
 
     /// `GET path` with more header lines, each with its line end.
-    pub(crate) async fn get_with(&self, path: &str, headers: &str) -> Response {
-        http::get(self.monitor_addr(), None, path, headers).await
+    pub(crate) fn get_with<'a>(
+        &'a self,
+        path: &'a str,
+        headers: &'a str,
+    ) -> BoxFuture<'a, Response> {
+        Box::pin(async move { http::get(self.monitor_addr(), None, path, headers).await })
     }
 
     /// `GET path` on a monitoring port that speaks TLS.
-    pub(crate) async fn get_tls(&self, tls: &TlsClient, path: &str) -> Response {
-        http::get(self.monitor_addr(), Some(tls), path, "").await
+    pub(crate) fn get_tls<'a>(
+        &'a self,
+        tls: &'a TlsClient,
+        path: &'a str,
+    ) -> BoxFuture<'a, Response> {
+        Box::pin(async move { http::get(self.monitor_addr(), Some(tls), path, "").await })
     }
 
     fn monitor_addr(&self) -> SocketAddr {
@@ -155,35 +173,37 @@ impl Server {
     }
 
     /// `GET path`, which must answer 200 and JSON.
-    pub(crate) async fn json(&self, path: &str) -> Value {
-        let response = self.get(path).await;
-        if response.status != 200 {
-            fail(self.at, &format!("GET {path}: {} {}", response.status, response.body));
-        }
-        response.json()
+    pub(crate) fn json<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Value> {
+        Box::pin(async move {
+            let response = self.get(path).await;
+            if response.status != 200 {
+                fail(self.at, &format!("GET {path}: {} {}", response.status, response.body));
+            }
+            response.json()
+        })
     }
 
-    pub(crate) async fn varz(&self) -> Value {
-        self.json("/varz").await
+    pub(crate) fn varz(&self) -> BoxFuture<'_, Value> {
+        self.json("/varz")
     }
 
-    pub(crate) async fn connz(&self, query: &str) -> Value {
-        self.json(&format!("/connz?{query}")).await
+    pub(crate) fn connz<'a>(&'a self, query: &'a str) -> BoxFuture<'a, Value> {
+        Box::pin(async move { self.json(&format!("/connz?{query}")).await })
     }
 
-    pub(crate) async fn subsz(&self, query: &str) -> Value {
-        self.json(&format!("/subsz?{query}")).await
+    pub(crate) fn subsz<'a>(&'a self, query: &'a str) -> BoxFuture<'a, Value> {
+        Box::pin(async move { self.json(&format!("/subsz?{query}")).await })
     }
 
     /// Waits until a connection is listed as closed for this reason; a client sees the end of its
     /// connection before the list does.
     #[track_caller]
-    pub(crate) fn closed_for<'a>(&'a self, reason: &'a str) -> impl Future<Output = ()> + 'a {
-        eventually(PATIENCE, async move || {
+    pub(crate) fn closed_for<'a>(&'a self, reason: &'a str) -> LocalBoxFuture<'a, ()> {
+        Box::pin(eventually(PATIENCE, async move || {
             let closed = self.connz("state=closed").await;
             let connections = closed["connections"].as_array();
             connections.into_iter().flatten().any(|connection| connection["reason"] == reason)
-        })
+        }))
     }
 
     // --- the log
@@ -195,8 +215,8 @@ impl Server {
 
     /// Waits for a line of the log that contains the text, and returns the first one.
     #[track_caller]
-    pub(crate) fn log_line<'a>(&'a self, contains: &'a str) -> impl Future<Output = String> + 'a {
-        self.log_line_from(0, contains)
+    pub(crate) fn log_line<'a>(&'a self, contains: &'a str) -> BoxFuture<'a, String> {
+        Box::pin(self.log_line_from(0, contains))
     }
 
     /// [`Server::log_line`] that leaves out what the log held when its length was `from`.
@@ -205,8 +225,8 @@ impl Server {
         &'a self,
         from: usize,
         contains: &'a str,
-    ) -> impl Future<Output = String> + 'a {
-        self.log.line(Location::caller(), from, contains)
+    ) -> BoxFuture<'a, String> {
+        Box::pin(self.log.line(Location::caller(), from, contains))
     }
 
     /// Error lines that contain the text are expected.
@@ -229,18 +249,15 @@ impl Server {
 
     /// Rewrites the configuration, sends SIGHUP, and waits until the server has taken it.
     #[track_caller]
-    pub(crate) fn reload<'a>(&'a self, config: &'a str) -> impl Future<Output = ()> + 'a {
+    pub(crate) fn reload<'a>(&'a self, config: &'a str) -> BoxFuture<'a, ()> {
         let line = self.reload_until(config, "Reloaded server configuration");
-        async move { drop(line.await) }
+        Box::pin(async move { drop(line.await) })
     }
 
     /// Rewrites the configuration, sends SIGHUP, and returns the line by which the server
     /// refuses it.
     #[track_caller]
-    pub(crate) fn reload_refused<'a>(
-        &'a self,
-        config: &'a str,
-    ) -> impl Future<Output = String> + 'a {
+    pub(crate) fn reload_refused<'a>(&'a self, config: &'a str) -> BoxFuture<'a, String> {
         self.log.allow("Failed to reload server configuration");
         self.reload_until(config, "Failed to reload server configuration")
     }
@@ -264,16 +281,18 @@ impl Server {
 
     /// Stops the server as an operator does (SIGTERM) and waits for its end; returns the exit
     /// code, `None` when the signal itself ended it.
-    pub(crate) async fn stop(&mut self) -> Option<i32> {
-        self.signal(Signal::TERM);
-        self.ended().await
+    pub(crate) fn stop(&mut self) -> BoxFuture<'_, Option<i32>> {
+        Box::pin(async move {
+            self.signal(Signal::TERM);
+            self.ended().await
+        })
     }
 
     /// Waits until the server ends by itself, and returns its exit code.
     #[track_caller]
-    pub(crate) fn ended(&mut self) -> impl Future<Output = Option<i32>> + '_ {
+    pub(crate) fn ended(&mut self) -> BoxFuture<'_, Option<i32>> {
         let at = Location::caller();
-        async move { self.process.exited(at).await.code() }
+        Box::pin(async move { self.process.exited(at).await.code() })
     }
 }
 

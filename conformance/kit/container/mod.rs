@@ -24,6 +24,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::deadline::Deadline;
@@ -92,9 +93,9 @@ impl ContainerLaunch {
 
     /// Starts it and returns when the server accepts connections.
     #[track_caller]
-    pub(crate) fn start(self) -> impl Future<Output = Container> + use<> {
+    pub(crate) fn start(self) -> BoxFuture<'static, Container> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let container = self.create(at).await;
             container.start().await;
             for network in container.networks.iter().skip(1) {
@@ -102,14 +103,14 @@ impl ContainerLaunch {
             }
             container.read_addresses().await;
             container
-        }
+        })
     }
 
     /// Runs it until the server exits by itself.
     #[track_caller]
-    pub(crate) fn run(self) -> impl Future<Output = Exit> + use<> {
+    pub(crate) fn run(self) -> BoxFuture<'static, Exit> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let container = self.create(at).await;
             // What a process says before it gives up is for the case to judge.
             container.allow_errors("");
@@ -117,7 +118,7 @@ impl ContainerLaunch {
             let code = Some(container.ended().await as i32);
             let stdout = std::fs::read_to_string(container.folder.join("stdout"));
             Exit { code, stdout: stdout.unwrap_or_default(), stderr: container.log.text() }
-        }
+        })
     }
 
     async fn create(mut self, at: &'static Location<'static>) -> Container {
@@ -237,41 +238,45 @@ impl Container {
     // --- connections
 
     /// A bare connection that has read INFO and sent CONNECT; see [`super::Server::raw_connected`].
-    pub(crate) async fn raw(&self) -> Raw {
-        connected(self.addr().await).await
+    pub(crate) fn raw(&self) -> BoxFuture<'_, Raw> {
+        Box::pin(async move { connected(self.addr().await).await })
     }
 
     /// [`Container::raw`] through a network.
-    pub(crate) async fn raw_in(&self, network: &Network) -> Raw {
-        connected(self.addr_in(network).await).await
+    pub(crate) fn raw_in<'a>(&'a self, network: &'a Network) -> BoxFuture<'a, Raw> {
+        Box::pin(async move { connected(self.addr_in(network).await).await })
     }
 
     /// A real client.
-    pub(crate) async fn client(&self) -> async_nats::Client {
-        let connected = async_nats::connect(self.addr().await.to_string()).await;
-        connected.unwrap_or_else(|error| fail(self.at, &format!("connecting: {error}")))
+    pub(crate) fn client(&self) -> BoxFuture<'_, async_nats::Client> {
+        Box::pin(async move {
+            let connected = async_nats::connect(self.addr().await.to_string()).await;
+            connected.unwrap_or_else(|error| fail(self.at, &format!("connecting: {error}")))
+        })
     }
 
     // --- monitoring
 
     /// `GET path` on the monitoring port, which must answer 200 and JSON.
-    pub(crate) async fn json(&self, path: &str) -> Value {
-        let response = http::get(self.address_of(MONITOR_PORT), None, path, "").await;
-        if response.status != 200 {
-            fail(self.at, &format!("GET {path}: {} {}", response.status, response.body));
-        }
-        response.json()
+    pub(crate) fn json<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Value> {
+        Box::pin(async move {
+            let response = http::get(self.address_of(MONITOR_PORT), None, path, "").await;
+            if response.status != 200 {
+                fail(self.at, &format!("GET {path}: {} {}", response.status, response.body));
+            }
+            response.json()
+        })
     }
 
-    pub(crate) async fn varz(&self) -> Value {
-        self.json("/varz").await
+    pub(crate) fn varz(&self) -> BoxFuture<'_, Value> {
+        self.json("/varz")
     }
 
     /// Waits until a connection is listed as closed for this reason.
     #[track_caller]
-    pub(crate) fn closed_for<'a>(&'a self, reason: &'a str) -> impl Future<Output = Value> + 'a {
+    pub(crate) fn closed_for<'a>(&'a self, reason: &'a str) -> BoxFuture<'a, Value> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let deadline = Deadline::new(at, PATIENCE);
             loop {
                 let closed = self.json("/connz?state=closed").await;
@@ -282,7 +287,7 @@ impl Container {
                 }
                 deadline.pause(&format!("no connection is closed for {reason:?}: {closed}")).await;
             }
-        }
+        })
     }
 
     // --- the log
@@ -294,8 +299,8 @@ impl Container {
 
     /// Waits for a line of the log that contains the text, and returns the first one.
     #[track_caller]
-    pub(crate) fn log_line<'a>(&'a self, contains: &'a str) -> impl Future<Output = String> + 'a {
-        self.log_line_from(0, contains)
+    pub(crate) fn log_line<'a>(&'a self, contains: &'a str) -> BoxFuture<'a, String> {
+        Box::pin(self.log_line_from(0, contains))
     }
 
     /// [`Container::log_line`] that leaves out what the log held when its length was `from`.
@@ -304,8 +309,8 @@ impl Container {
         &'a self,
         from: usize,
         contains: &'a str,
-    ) -> impl Future<Output = String> + 'a {
-        self.log.line(Location::caller(), from, contains)
+    ) -> BoxFuture<'a, String> {
+        Box::pin(self.log.line(Location::caller(), from, contains))
     }
 
     /// Error lines that contain the text are expected.
@@ -359,9 +364,9 @@ impl Container {
 
     /// Waits until the server has ended, and returns its exit code.
     #[track_caller]
-    pub(crate) fn ended(&self) -> impl Future<Output = i64> + '_ {
+    pub(crate) fn ended(&self) -> BoxFuture<'_, i64> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let deadline = Deadline::new(at, ENGINE_PATIENCE);
             loop {
                 if let Some(code) = self.exit_code() {
@@ -369,7 +374,7 @@ impl Container {
                 }
                 deadline.pause("the server has not ended").await;
             }
-        }
+        })
     }
 
     fn exit_code(&self) -> Option<i64> {
@@ -386,15 +391,15 @@ impl Container {
 
     /// Rewrites the mounted configuration, sends SIGHUP, and waits until the server has taken it.
     #[track_caller]
-    pub(crate) fn reload<'a>(&'a self, config: &'a str) -> impl Future<Output = ()> + 'a {
+    pub(crate) fn reload<'a>(&'a self, config: &'a str) -> BoxFuture<'a, ()> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let path = self.config.as_ref().unwrap_or_else(|| fail(at, "no configuration"));
             std::fs::write(path, with_monitoring(config)).expect("the case's folder is writable");
             let from = self.log().await.len();
             self.signal("HUP").await;
             self.log_line_from(from, "Reloaded server configuration").await;
-        }
+        })
     }
 }
 
