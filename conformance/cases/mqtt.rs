@@ -23,7 +23,7 @@ use tokio_rustls::TlsConnector;
 use crate::Cx;
 use crate::cases::ws::Opening;
 use crate::kit::tls::TlsClient;
-use crate::kit::{PATIENCE, Server, patience};
+use crate::kit::{PATIENCE, Server, TIME_IS_UP, patience};
 
 /// What [`broker`] puts before the case's own lines.
 pub(crate) const BASE: &str = "server_name: mqtt\njetstream { store_dir: '{dir}/js' }\n";
@@ -498,7 +498,7 @@ impl Client {
     async fn fill(&mut self) -> std::io::Result<usize> {
         let mut chunk = vec![0; 64 * 1024];
         let read = tokio::time::timeout(patience(PATIENCE), self.stream.read(&mut chunk));
-        let n = read.await.map_err(|_| std::io::Error::other("nothing came"))??;
+        let n = read.await.map_err(|_| std::io::Error::other(TIME_IS_UP))??;
         self.buffer.extend_from_slice(&chunk[..n]);
         Ok(n)
     }

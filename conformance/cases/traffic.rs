@@ -1,6 +1,6 @@
 //! Messages between clients of different servers, whatever connects those.
 
-use crate::kit::{Msg, PATIENCE, Raw, Server, eventually};
+use crate::kit::{Msg, PATIENCE, Raw, Server, eventually, in_time};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +52,7 @@ pub(crate) fn barrier<'a>(
             to.send(format!("SUB {subject} {subject}\r\nUNSUB {subject} 1\r\n")).await;
             let end = std::time::Instant::now() + crate::kit::patience(PATIENCE);
             while !msgs.iter().any(|msg: &Msg| msg.sid == subject) {
-                assert!(std::time::Instant::now() < end, "{at}: no message gets through");
+                in_time!(std::time::Instant::now() < end, "{at}: no message gets through");
                 from.send(format!("PUB {subject} 0\r\n\r\n")).await;
                 tokio::time::sleep(Duration::from_millis(2)).await;
                 msgs.extend(received(to).await);
@@ -132,7 +132,7 @@ pub(crate) async fn routes_settle(counts: &[usize], routez: impl AsyncFn(usize) 
         if now == before && now.iter().map(Vec::len).eq(counts.iter().copied()) {
             return;
         }
-        assert!(std::time::Instant::now() < end, "wanted {counts:?} routes: {now:?}");
+        in_time!(std::time::Instant::now() < end, "wanted {counts:?} routes: {now:?}");
         before = now;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

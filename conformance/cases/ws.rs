@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::kit::tls::TlsClient;
-use crate::kit::{PATIENCE, Server, patience};
+use crate::kit::{PATIENCE, Server, TIME_IS_UP, patience};
 
 pub(crate) const BINARY: u8 = 2;
 pub(crate) const CLOSE: u8 = 8;
@@ -381,7 +381,7 @@ impl Ws {
     async fn fill(&mut self) -> std::io::Result<usize> {
         let mut chunk = vec![0; 64 * 1024];
         let read = tokio::time::timeout(patience(PATIENCE), self.stream.read(&mut chunk));
-        let n = match read.await.map_err(|_| std::io::Error::other("nothing came"))? {
+        let n = match read.await.map_err(|_| std::io::Error::other(TIME_IS_UP))? {
             // Go's TLS servers close without a closing alert.
             Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => 0,
             read => read?,

@@ -6,6 +6,7 @@ use super::kinds::alone;
 use super::snapshots::{backup, send_archive};
 use crate::Cx;
 use crate::cases::sites::settle;
+use crate::kit::timed_out;
 use futures_util::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -195,7 +196,7 @@ async fn the_system_account_gets_copies(cx: Cx) {
         let mut missing = kinds.to_vec();
         while !missing.is_empty() {
             let copy = tokio::time::timeout(ELECTION, copies.next()).await;
-            let copy = copy.unwrap_or_else(|_| panic!("no {missing:?}")).unwrap();
+            let copy = copy.unwrap_or_else(|_| timed_out(format_args!("no {missing:?}"))).unwrap();
             let advisory: Value = serde_json::from_slice(&copy.payload).unwrap();
             assert_eq!((&advisory["account"], &advisory["stream"]), (&json!("$G"), &json!("S")));
             missing.retain(|kind| !copy.subject.as_str().contains(*kind));

@@ -1,7 +1,7 @@
 //! A client of a cluster that asks JetStream's API in JSON.
 
 use super::cluster::{ELECTION, name, number};
-use crate::kit::{PATIENCE, eventually, patience};
+use crate::kit::{PATIENCE, eventually, in_time, patience, timed_out};
 use async_nats::header::HeaderMap;
 use async_nats::{Client, ConnectOptions, Message, RequestErrorKind, Subscriber};
 use futures_util::StreamExt;
@@ -94,7 +94,7 @@ impl Js {
                         return found;
                     }
                 }
-                assert!(tokio::time::Instant::now() < end, "{at}: {subject} still has {found}");
+                in_time!(tokio::time::Instant::now() < end, "{at}: {subject} still has {found}");
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
@@ -202,7 +202,7 @@ impl Js {
             let mut messages = Vec::new();
             let end = tokio::time::Instant::now() + patience(ELECTION);
             while messages.len() < count {
-                assert!(
+                in_time!(
                     tokio::time::Instant::now() < end,
                     "{at}: only {} messages",
                     messages.len()
@@ -295,7 +295,7 @@ impl Js {
                 Err(error) if error.kind() == RequestErrorKind::NoResponders => {}
                 Err(error) => panic!("{subject}: {error}"),
             }
-            assert!(tokio::time::Instant::now() < end, "{subject}: no stream takes messages");
+            in_time!(tokio::time::Instant::now() < end, "{subject}: no stream takes messages");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -383,7 +383,7 @@ pub(crate) fn next(sub: &mut Subscriber) -> impl Future<Output = Message> + '_ {
     async move {
         match tokio::time::timeout(patience(PATIENCE), sub.next()).await {
             Ok(Some(message)) => message,
-            _ => panic!("{at}: no message came"),
+            _ => timed_out(format_args!("{at}: no message came")),
         }
     }
 }
@@ -397,7 +397,7 @@ pub(crate) fn take(sub: &mut Subscriber, count: usize) -> impl Future<Output = V
         while messages.len() < count {
             match tokio::time::timeout(patience(PATIENCE), sub.next()).await {
                 Ok(Some(message)) => messages.push(message),
-                _ => panic!("{at}: {} messages came, not {count}", messages.len()),
+                _ => timed_out(format_args!("{at}: {} messages came, not {count}", messages.len())),
             }
         }
         messages

@@ -5,7 +5,7 @@ use crate::cases::server::jetstream_cluster::cluster::{ELECTION, number};
 use crate::cases::server::jetstream_cluster::js::{
     Js, SECOND, followers_of, is_current, stream, with,
 };
-use crate::kit::{Server, eventually};
+use crate::kit::{Server, eventually, in_time};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ pub(super) async fn ask_at(js: &Js, subject: &str, request: Value) -> Value {
         {
             return answer;
         }
-        assert!(tokio::time::Instant::now() < end, "{subject} {request}: {answer:?}");
+        in_time!(tokio::time::Instant::now() < end, "{subject} {request}: {answer:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

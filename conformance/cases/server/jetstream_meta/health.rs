@@ -11,7 +11,7 @@ use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::cases::server::jetstream_cluster::replicas::{
     consumer_led_by_first, hand_lead, replicas_hold, restart_with_snapshots,
 };
-use crate::kit::{Server, eventually, never};
+use crate::kit::{Server, eventually, in_time, never};
 use async_nats::ConnectOptions;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ async fn only_fault(server: &Server, text: &str) -> Value {
     let mut found = Vec::new();
     let end = tokio::time::Instant::now() + crate::kit::patience(ELECTION);
     eventually(2 * ELECTION, async || {
-        assert!(tokio::time::Instant::now() < end, "expected {text:?}, found {found:?}");
+        in_time!(tokio::time::Instant::now() < end, "expected {text:?}, found {found:?}");
         found = faults(server).await;
         matches!(&found[..], [one] if one["error"].as_str().unwrap().starts_with(text))
     })

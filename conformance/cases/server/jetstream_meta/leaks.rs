@@ -6,7 +6,7 @@ use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
 use crate::cases::server::jetstream_cluster::js::{SECOND, next_json, take};
 use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
-use crate::kit::{eventually, patience};
+use crate::kit::{eventually, in_time, patience};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ async fn subscriptions_fall_to(servers: &Cluster, most: u64) {
     let end = Instant::now() + patience(ELECTION);
     eventually(2 * ELECTION, async || {
         let now = subscriptions(servers).await;
-        assert!(Instant::now() < end, "{now} subscriptions, not {most}");
+        in_time!(Instant::now() < end, "{now} subscriptions, not {most}");
         now <= most
     })
     .await;

@@ -8,7 +8,7 @@ use regex::Regex;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Cx;
-use crate::kit::{Exit, PATIENCE, Raw, Server, free_port};
+use crate::kit::{Exit, PATIENCE, Raw, Server, free_port, in_time};
 
 crate::cases! {
     "server/server_test.go",
@@ -261,7 +261,7 @@ async fn a_signal_while_starting(cx: Cx) {
         child.terminate();
         let end = Instant::now() + PATIENCE;
         while child.0.try_wait().unwrap().is_none() {
-            assert!(Instant::now() < end, "it goes on after a signal at {delay:?}");
+            in_time!(Instant::now() < end, "it goes on after a signal at {delay:?}");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // Before it catches signals, the signal itself ends it.
@@ -289,7 +289,7 @@ async fn a_signal_as_its_handler_appears(cx: Cx) {
         // No pause between the looks: the moment lasts microseconds.
         let end = Instant::now() + crate::kit::patience(PATIENCE);
         while !is_caught() {
-            assert!(Instant::now() < end, "no handler for {signal:?}");
+            in_time!(Instant::now() < end, "no handler for {signal:?}");
         }
         kill_process(Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
         crate::kit::eventually(PATIENCE, async || child.0.try_wait().unwrap().is_some()).await;
