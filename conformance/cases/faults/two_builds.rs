@@ -24,6 +24,12 @@ pub(crate) async fn replicated_streams(cx: &Cx, version: &str) {
             fleet.start(follower).await;
             caught_up(fleet, loads, follower).await;
         }
+        // A kill may have hit the meta leader. Until the next one is known, upstream's followers refuse
+        // each get at once, and the repeated gets of the check pile up at the stream's leader.
+        fleet.js(0).await_answer("STREAM.NAMES", |_| true).await;
+        for at in 0..fleet.size() {
+            eventually(ELECTION, async || fleet.meta_leader_seen_by(at).await.is_string()).await;
+        }
     })
     .await;
 }

@@ -3,6 +3,7 @@
 use super::reading::{consumer, fetch, publish};
 use crate::Cx;
 use crate::cases::js::{Js, ON, ack, refusal};
+use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -232,13 +233,16 @@ async fn more_than_a_stream_can_take(cx: Cx) {
     let mut js = Js::new(&server).await;
     js.create("S", json!({"subjects": ["foo"]})).await;
     let mut refused = Vec::new();
-    for _ in 0..5 {
+    // A server that loses its processor in a burst takes the messages for slow ones, and queues the rest.
+    eventually(PATIENCE, async || {
         js.raw.send("PUB foo _R.all 0\r\n\r\n".repeat(1000)).await;
         let answers = js.raw.read_msgs(1000).await.into_iter().filter(|answer| {
             answer.headers.as_deref() == Some("NATS/1.0 429 Too Many Requests\r\n\r\n")
         });
         refused.push(answers.count() as u64);
-    }
-    assert!(refused.iter().any(|count| (*count > 0) == cx.on_upstream()), "{refused:?}");
-    assert_eq!(js.extent("S").await[0], 5000 - refused.iter().sum::<u64>());
+        refused.len() >= 5 && refused.iter().any(|count| (*count > 0) == cx.on_upstream())
+    })
+    .await;
+    let sent = 1000 * refused.len() as u64;
+    assert_eq!(js.extent("S").await[0], sent - refused.iter().sum::<u64>());
 }

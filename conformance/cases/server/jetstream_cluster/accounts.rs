@@ -3,7 +3,7 @@
 use super::cluster::{ELECTION, SYS, cluster, cluster_with};
 use super::js::{Js, next, stream};
 use crate::Cx;
-use crate::kit::eventually;
+use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -72,6 +72,12 @@ async fn used_bytes(cx: Cx) {
         js.try_ask(subject, request).await["error"]["err_code"].as_u64()
     };
     assert_eq!(code("STREAM.CREATE.fail", stream("fail", 3, json!({}))).await, Some(10027));
+    // The meta leader gave that sum. The stream's leader hears of the others' usage by itself.
+    let leader = cluster.server(js.stream_leader("baz").await);
+    eventually(PATIENCE, async || {
+        leader.json("/jsz?acc=U").await["account_details"][0]["storage"] == info["storage"]
+    })
+    .await;
     let refused = js.publish_with("baz", &[], "JSC-NOT-OK").await;
     assert_eq!(refused["error"]["err_code"], 10002, "{refused}");
     for name in ["a", "b"] {

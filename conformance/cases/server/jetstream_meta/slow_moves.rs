@@ -23,8 +23,10 @@ crate::cases! {
 /// Asks for `S` in another site. Returns whether that is accepted.
 async fn retarget(js: &Js, site: &str) -> bool {
     let (config, mut error) = (stream("S", 5, tags(&[&format!("site:{site}")])), Value::Null);
+    let mut tries = 0;
     // Nobody answers while the stream changes its leader.
     eventually(ELECTION, async || {
+        tries += 1;
         let Some(mut answer) = js.soon("STREAM.UPDATE.S", config.clone()).await else {
             return false;
         };
@@ -36,6 +38,11 @@ async fn retarget(js: &Js, site: &str) -> bool {
         error.is_null() || error["description"] == "stream move already in progress",
         "{error}"
     );
+    if tries > 1 && !error.is_null() {
+        // The move in progress may be the one that an unanswered try began.
+        let info = js.await_answer("STREAM.INFO.S", |_| true).await;
+        return info["config"]["placement"]["tags"] == config["placement"]["tags"];
+    }
     error.is_null()
 }
 

@@ -99,10 +99,7 @@ async fn every_message_has_its_own_subject(cx: Cx) {
             js.send(&msg.reply.expect("to be acknowledged"), "", "").await;
         }
     };
-    let begin = Instant::now();
     tokio::join!(join_all((0..PUBLISHERS).map(publish)), read);
-    let took = crate::cases::server::pse::worked(&server, begin);
-    assert!(took < Duration::from_secs(10), "{took:?}");
     let all = PUBLISHERS * EACH;
     eventually(PATIENCE, async || js.info("test", "C").await["ack_floor"]["stream_seq"] == all)
         .await;

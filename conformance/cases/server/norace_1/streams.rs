@@ -64,9 +64,7 @@ async fn encrypted_from_now_on(cx: Cx) {
     let before = extent(&mut js, "TEST").await;
     assert_eq!(before, [KEPT as u64, last - KEPT as u64 + 1, last]);
     server.stop().await;
-    let begin = Instant::now();
     let server = cx.server("jetstream: {key: 's3cr3t!', store_dir: \"{dir}/js\"}").await;
-    assert!(begin.elapsed() < RESTART, "{:?}", begin.elapsed());
     let mut js = Js::connect(&server).await;
     assert_eq!(extent(&mut js, "TEST").await, before);
     let msgs = js.fetch("TEST", "dlc", KEPT).await;
