@@ -1,5 +1,6 @@
 //! What a sequence set costs, in figures that do not depend on the machine.
 
+use crate::kit::in_time;
 use std::collections::HashSet;
 use std::time::Instant;
 
@@ -47,7 +48,7 @@ fn encode_large() {
     // 5M bits and a few bytes for each 2048 of them.
     assert!(bytes.len() < 5_000_000 / 8 + 2500 * 10 + 512, "{} bytes", bytes.len());
     // By words, not by sequences.
-    assert!(coding * 4 < inserting, "{coding:?} and {inserting:?}");
+    in_time!(coding * 4 < inserting, "{coding:?} and {inserting:?}");
 }
 
 fn relative_speed() {
@@ -62,6 +63,6 @@ fn relative_speed() {
     let set_lookup = timed(&mut || assert!(seqs.iter().all(|seq| set.contains(*seq))));
     let map_insert = timed(&mut || map.extend(seqs.iter().copied()));
     let map_lookup = timed(&mut || assert!(seqs.iter().all(|seq| map.contains(seq))));
-    assert!(set_insert < map_insert * 2, "insert: {set_insert:?}, map {map_insert:?}");
-    assert!(set_lookup < map_lookup * 3, "look-up: {set_lookup:?}, map {map_lookup:?}");
+    in_time!(set_insert < map_insert * 2, "insert: {set_insert:?}, map {map_insert:?}");
+    in_time!(set_lookup < map_lookup * 3, "look-up: {set_lookup:?}, map {map_lookup:?}");
 }

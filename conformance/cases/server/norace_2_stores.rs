@@ -2,6 +2,7 @@
 //! in operations of the disk where that is possible; times are compared generously.
 
 use super::filestore_damage::stream::{Stream, filter, numbers, options, subjects};
+use crate::kit::in_time;
 use nats_server::base::Env;
 use nats_server::ds::generic_sublist::SimpleSublist;
 use nats_server::model::{StorageType, StreamConfig};
@@ -146,7 +147,7 @@ fn compacted_beyond_large_sequences() {
     assert_eq!(purged, STORED - 1);
     let state = store.state();
     assert_eq!((state.messages, state.first_seq), (1, FAR + STORED - 1));
-    assert!(second < first + Duration::from_secs(1), "{second:?} after {first:?}");
+    in_time!(second < first + Duration::from_secs(1), "{second:?} after {first:?}");
 }
 
 fn next_of_many_filters() {
@@ -179,7 +180,7 @@ fn next_of_many_filters() {
         let (elapsed, filtered_cost) = walk(filter);
         assert!(filtered_cost <= cost, "{filtered_cost} operations instead of {cost}");
         // Not by the number of filters, nor by that of messages.
-        assert!(elapsed < base * 20 + Duration::from_millis(200), "{elapsed:?} after {base:?}");
+        in_time!(elapsed < base * 20 + Duration::from_millis(200), "{elapsed:?} after {base:?}");
     }
 }
 
@@ -276,7 +277,7 @@ fn walked_backwards() {
         });
         let by_messages = walks.min().unwrap();
         assert!(matches!(store.load_prev(Filter::All, 0, &mut out), Err(StoreError::Eof)));
-        assert!(by_messages * 2 < one_by_one, "{by_messages:?} and {one_by_one:?}");
+        in_time!(by_messages * 2 < one_by_one, "{by_messages:?} and {one_by_one:?}");
     }
 }
 

@@ -3,6 +3,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::Cx;
+use crate::kit::in_time;
 
 crate::cases! {
     "server/ping_test.go",
@@ -22,6 +23,6 @@ async fn pings_come_at_the_interval(cx: Cx) {
         let last = Instant::now();
         c.expect("PING\r\n").await;
         assert!(begin.elapsed() >= INTERVAL * gaps, "{gaps} gaps in {:?}", begin.elapsed());
-        assert!(last.elapsed() < INTERVAL * 4, "a PING after {:?}", last.elapsed());
+        in_time!(last.elapsed() < INTERVAL * 4, "a PING after {:?}", last.elapsed());
     }
 }

@@ -6,7 +6,7 @@ use crate::cases::jwt::Operator;
 use crate::cases::leafs::{hub, joined, leafs, node, url};
 use crate::cases::peers::{CLUSTER, introduce, route, settle};
 use crate::cases::sites::amend;
-use crate::kit::{PATIENCE, Raw, Server, eventually, free_port};
+use crate::kit::{PATIENCE, Raw, Server, eventually, free_port, in_time};
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
@@ -100,7 +100,10 @@ async fn backoff_ends_for_an_unreachable_server(cx: Cx) {
     server.log_line("Error trying to connect to route (attempt 4)").await;
     // With a backoff, the pauses are two and four seconds; without, one second each.
     let pauses = start.elapsed();
-    assert_eq!(pauses > Duration::from_millis(3700), cx.on_upstream(), "{pauses:?}");
+    match cx.on_upstream() {
+        true => assert!(pauses > Duration::from_millis(3700), "{pauses:?}"),
+        false => in_time!(pauses <= Duration::from_millis(3700), "{pauses:?}"),
+    }
 }
 
 async fn failed_attempts_are_reported_more_often(cx: Cx) {

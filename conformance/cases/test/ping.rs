@@ -2,7 +2,7 @@ use std::time::{Duration, Instant};
 
 use crate::Cx;
 use crate::kit::tls::{Authority, TlsClient};
-use crate::kit::{Raw, Server};
+use crate::kit::{Raw, Server, in_time};
 
 crate::cases! {
     "test/ping_test.go",
@@ -66,10 +66,8 @@ async fn traffic_suppresses_the_ping(cx: Cx) {
     c.expect("PING\r\n").await;
     let after = connected.elapsed();
     // The first interval is stretched by up to a fifth, and machines are slow.
-    assert!(
-        after >= interval * 9 / 10 && after < interval * 2,
-        "the first PING came after {after:?}"
-    );
+    assert!(after >= interval * 9 / 10, "the first PING came after {after:?}");
+    in_time!(after < interval * 2, "the first PING came after {after:?}");
     c.send("PONG\r\n").await;
     tokio::time::sleep(interval / 2).await;
     c.flush().await;

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::Cx;
 use crate::kit::tls::{Authority, TlsClient};
-use crate::kit::{Raw, Server};
+use crate::kit::{Raw, Server, in_time};
 
 crate::cases! {
     "server/client_test.go",
@@ -119,7 +119,7 @@ async fn first_or_after_a_delay(cx: Cx) {
     server.reload(&with("'5s'")).await;
     let start = Instant::now();
     tls_first(&server).await;
-    assert!(start.elapsed() < Duration::from_secs(4), "who speaks does not wait");
+    in_time!(start.elapsed() < Duration::from_secs(4), "who speaks does not wait");
 }
 
 async fn first_and_without_tls(cx: Cx) {

@@ -4,7 +4,7 @@ use super::members::{launch, member, routed};
 use crate::Cx;
 use crate::cases::peers::formed;
 use crate::cases::superclusters::{connected, connections, gateway, port};
-use crate::kit::{PATIENCE, Server, eventually, free_port, never};
+use crate::kit::{PATIENCE, Server, eventually, free_port, in_time, never};
 use std::time::{Duration, Instant};
 
 crate::cases! {
@@ -126,7 +126,7 @@ async fn a_cluster_forms_before_it_calls(cx: Cx) {
     let mut a = member(&cx, "A", &[("B", free_port())], "").await;
     let start = Instant::now();
     a.stop().await;
-    assert!(start.elapsed() < Duration::from_millis(900));
+    in_time!(start.elapsed() < Duration::from_millis(900));
 }
 
 async fn a_server_ends_while_it_calls(cx: Cx) {
@@ -137,7 +137,7 @@ async fn a_server_ends_while_it_calls(cx: Cx) {
     a.log_line("Error connecting to explicit gateway \"B\"").await;
     let start = Instant::now();
     a.stop().await;
-    assert!(start.elapsed() < Duration::from_millis(1200));
+    in_time!(start.elapsed() < Duration::from_millis(1200));
 }
 
 async fn the_address_that_works_counts(cx: Cx) {

@@ -4,7 +4,7 @@ use super::members::{launch, member};
 use crate::Cx;
 use crate::cases::jwt::Operator;
 use crate::cases::superclusters::{called, interest, knows};
-use crate::kit::{Raw, Server};
+use crate::kit::{Raw, Server, in_time};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
@@ -204,7 +204,7 @@ async fn accounts_that_nobody_knows_yet(cx: Cx) {
         .send(format!("RS+ {key} subj queue 1\r\nRS- {key} subj queue\r\nRS- {key} subj\r\n"))
         .await;
     settle(&mut other).await;
-    assert!(start.elapsed() < Duration::from_secs(1));
+    in_time!(start.elapsed() < Duration::from_secs(1));
 }
 
 async fn groups_of_unknown_accounts_are_listed(cx: Cx) {

@@ -4,7 +4,7 @@ use crate::Cx;
 use crate::cases::server::jetstream_consumer::client::{
     Js, MS, SECOND, numbers, payloads, start, status,
 };
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, in_time};
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -188,7 +188,7 @@ async fn requests_keep_it(cx: Cx) {
     // It goes by itself up to a second later than it may.
     let begin = Instant::now();
     while begin.elapsed().as_millis() < 2400 || is_there(&mut js, "EC", &names[2]).await {
-        assert!(begin.elapsed() < PATIENCE, "the consumer without requests stays");
+        in_time!(begin.elapsed() < PATIENCE, "the consumer without requests stays");
         js.pull("EC", &names[1], json!({"batch": 10, "no_wait": true})).await;
         assert_eq!(status(&js.msg().await), "404 No Messages");
         js.nothing(25).await;

@@ -4,7 +4,7 @@ use crate::Cx;
 use crate::cases::server::jetstream_consumer::client::{
     Js, MS, SECOND, numbers, payloads, start, status,
 };
-use crate::kit::{Msg, PATIENCE, eventually};
+use crate::kit::{Msg, PATIENCE, eventually, in_time};
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -140,7 +140,9 @@ async fn several_messages_at_once(cx: Cx) {
         let begin = Instant::now();
         js.send(subject, &inbox, "{\"expires\":100000000}").await;
         assert_eq!(status(&js.msg().await), "408 Request Timeout");
-        assert!((100..1000).contains(&begin.elapsed().as_millis()));
+        let took = begin.elapsed().as_millis();
+        assert!(took >= 100, "{took} ms");
+        in_time!(took < 1000, "{took} ms");
         // What comes later is for the next request.
         js.publish("foo", &["later"; 51]).await;
         js.nothing(50).await;

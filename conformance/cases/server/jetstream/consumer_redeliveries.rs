@@ -2,7 +2,7 @@
 
 use crate::Cx;
 use crate::cases::server::jetstream_consumer::client::{Js, MS, SECOND, numbers, start, status};
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, in_time};
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -194,7 +194,9 @@ async fn refused_for_a_while(cx: Cx) {
         assert_eq!(status(&msg), "404 No Messages");
         js.nothing(50).await;
     }
-    assert!((450..2000).contains(&begin.elapsed().as_millis()), "{:?}", begin.elapsed());
+    let took = begin.elapsed().as_millis();
+    assert!(took >= 450, "{took} ms");
+    in_time!(took < 2000, "{took} ms");
 }
 
 async fn longer_each_time(cx: Cx) {
@@ -213,7 +215,8 @@ async fn longer_each_time(cx: Cx) {
         assert_eq!(numbers(&js.msg().await)[0], delivery);
         let took = last.elapsed().as_millis();
         due += least;
-        assert!(begin.elapsed().as_millis() >= due && took < most, "{delivery}: {took} ms");
+        assert!(begin.elapsed().as_millis() >= due, "{delivery}: {took} ms");
+        in_time!(took < most, "{delivery}: {took} ms");
         last = Instant::now();
     }
 }
@@ -262,7 +265,7 @@ async fn one_for_all_at_huge_sequences(cx: Cx) {
             assert_eq!(info["num_ack_pending"], 19 - acknowledged);
         }
         js.ok("STREAM.INFO.TEST", Value::Null).await;
-        assert!(begin.elapsed().as_millis() < 2000, "{:?}", begin.elapsed());
+        in_time!(begin.elapsed().as_millis() < 2000, "{:?}", begin.elapsed());
         js.ok("STREAM.DELETE.TEST", Value::Null).await;
     }
 }

@@ -3,7 +3,7 @@
 use super::client::{Js, MS, SECOND, numbers, payloads, start, status};
 use crate::Cx;
 use crate::cases::server::deployments::{Deployment, Topology};
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, in_time};
 use serde_json::json;
 use std::time::Instant;
 
@@ -262,7 +262,7 @@ async fn huge_batches_cost_nothing(cx: Cx) {
     for msg in js.msgs(10).await {
         assert!(msg.headers.is_some_and(|h| h.contains("Nats-Pending-Messages: 50000000")));
     }
-    assert!(begin.elapsed().as_secs() < 5);
+    in_time!(begin.elapsed().as_secs() < 5);
 }
 
 async fn nobody_answers_for_a_consumer_that_is_not(cx: Cx) {

@@ -2,7 +2,7 @@
 
 use super::client::{MS, SECOND, numbers, payloads, start, status};
 use crate::Cx;
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, in_time};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -193,7 +193,8 @@ async fn as_fast_as_allowed(cx: Cx) {
     js.consumer("RATE", "rate", config).await;
     js.msgs(24).await;
     let took = begin.elapsed().as_millis();
-    assert!((800..3000).contains(&took), "{took} ms");
+    assert!(took >= 800, "{took} ms");
+    in_time!(took < 3000, "{took} ms");
 }
 
 /// What may come at once is `max_msg_size`; upstream counts a message's subject too.
@@ -212,7 +213,8 @@ async fn no_message_too_large_for_a_rate(cx: Cx) {
     js.msgs(2).await;
     // The second one takes half a second.
     let took = begin.elapsed().as_millis();
-    assert!((400..3000).contains(&took), "{took} ms");
+    assert!(took >= 400, "{took} ms");
+    in_time!(took < 3000, "{took} ms");
 }
 
 async fn in_their_own_rhythm(cx: Cx) {

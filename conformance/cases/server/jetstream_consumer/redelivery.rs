@@ -2,7 +2,7 @@
 
 use super::client::{MS, SECOND, numbers, start, status};
 use crate::Cx;
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, in_time};
 use nats_server::store::consumer::codec;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -78,7 +78,7 @@ async fn longer_each_time(cx: Cx) {
         let took = last.elapsed();
         due += wait;
         assert!(begin.elapsed() > Duration::from_millis(due - 30), "{deliveries}: {took:?}");
-        assert!(took < Duration::from_millis(wait + 190), "{deliveries}: {took:?}");
+        in_time!(took < Duration::from_millis(wait + 190), "{deliveries}: {took:?}");
         last = Instant::now();
     }
 }
@@ -114,7 +114,8 @@ async fn a_refusal_comes_back_at_once_or_later(cx: Cx) {
         js.ack(&msg, answer).await;
         msg = js.fetch("TEST", "C", 1).await.remove(0);
         let took = begin.elapsed().as_millis();
-        assert!((least..most).contains(&took), "{answer}: {took} ms");
+        assert!(took >= least, "{answer}: {took} ms");
+        in_time!(took < most, "{answer}: {took} ms");
     }
     assert_eq!(numbers(&msg)[0], 4);
 }
@@ -145,7 +146,11 @@ async fn a_delay_where_there_are_backoffs(cx: Cx) {
     js.ack(&msg, "-NAK 100ms").await;
     let begin = Instant::now();
     js.fetch("TEST", "C", 1).await;
-    assert_eq!(begin.elapsed() > Duration::from_secs(1), cx.on_upstream());
+    let took = begin.elapsed();
+    match cx.on_upstream() {
+        true => assert!(took > Duration::from_secs(1), "{took:?}"),
+        false => in_time!(took <= Duration::from_secs(1), "{took:?}"),
+    }
 }
 
 async fn any_number_of_times(cx: Cx) {

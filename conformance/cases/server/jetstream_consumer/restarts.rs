@@ -2,6 +2,7 @@
 
 use super::client::{Js, SECOND, numbers, start};
 use crate::Cx;
+use crate::kit::in_time;
 use nats_server::base::Env;
 use nats_server::store::file::store::{FileStore, Options};
 use nats_server::store::stream::{NewMessage, StreamStore};
@@ -144,7 +145,7 @@ async fn a_long_gap_before_the_last(cx: Cx) {
     let (server, mut js) = start(&cx).await;
     let info = js.ok("STREAM.INFO.TEST", Value::Null).await;
     let took = crate::cases::server::pse::worked(&server, begin);
-    assert!(took.as_secs() < 5, "{took:?}");
+    in_time!(took.as_secs() < 5, "{took:?}");
     assert_eq!((&info["state"]["messages"], &info["state"]["first_seq"]), (&json!(2), &json!(2)));
     assert_eq!(js.info("TEST", "C").await["num_ack_pending"], 2);
 }

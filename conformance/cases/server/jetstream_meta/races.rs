@@ -10,7 +10,7 @@ use crate::cases::server::jetstream_cluster::raft_traffic::{
     META, consumer_copy, freeze, last_index, thaw,
 };
 use crate::cases::server::jetstream_cluster::replicas::hand_lead;
-use crate::kit::{PATIENCE, eventually, patience};
+use crate::kit::{PATIENCE, eventually, in_time, patience};
 use futures_util::future::join_all;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -129,7 +129,7 @@ async fn creations_wait_for_no_timeout(cx: Cx) {
     }
     // Upstream wants 150 ms, and skips its test on a busy machine. An election timeout takes four seconds.
     times.sort();
-    assert!(times[5] < patience(Duration::from_secs(2)), "{times:?}");
+    in_time!(times[5] < patience(Duration::from_secs(2)), "{times:?}");
 }
 
 async fn a_backlog_of_requests(cx: Cx) {

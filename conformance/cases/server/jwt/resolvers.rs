@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::jwt::{Account, Operator, Realm, Signer, now};
+use crate::kit::in_time;
 use nats_server::auth::nkey::Kind;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
@@ -145,7 +146,7 @@ async fn an_account_that_nobody_has(cx: Cx) {
         realm.server.allow_errors("authentication error");
         let start = Instant::now();
         realm.operator.account(json!({})).user(json!({})).refused(&realm.server).await;
-        assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
+        in_time!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
     }
 }
 

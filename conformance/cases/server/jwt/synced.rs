@@ -4,7 +4,7 @@ use super::resolvers::web_with;
 use crate::Cx;
 use crate::cases::jwt::{Account, Operator, User};
 use crate::cases::peers::{formed, route_to};
-use crate::kit::{PATIENCE, Raw, Server, eventually};
+use crate::kit::{PATIENCE, Raw, Server, eventually, in_time};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -148,7 +148,7 @@ async fn an_account_that_no_server_has(cx: Cx) {
         let start = Instant::now();
         unknown.user(json!({})).refused(server).await;
         // Nobody waits for the timeout if all servers say no.
-        assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
+        in_time!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
         known.user(json!({})).connect(server).await;
     }
 }

@@ -3,6 +3,7 @@
 use super::super::jetstream_consumer::client::{Js, SECOND, start};
 use super::load;
 use crate::Cx;
+use crate::kit::in_time;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -67,7 +68,7 @@ async fn what_is_left_for_each_filter(cx: Cx) {
     }
     let begin = Instant::now();
     assert_eq!(js.fetch("S", "d0", 1).await[0].subject, last);
-    assert!(begin.elapsed() < AT_ONCE, "{:?}", begin.elapsed());
+    in_time!(begin.elapsed() < AT_ONCE, "{:?}", begin.elapsed());
     for seq in [1, 4, 7] {
         js.ok("STREAM.MSG.DELETE.S", json!({"seq": seq})).await;
     }
@@ -81,7 +82,7 @@ async fn what_is_left_for_each_filter(cx: Cx) {
     assert_eq!(pending(&mut js, &mut took, "after2", "foo", 1).await, each - 2);
     // Others use this machine too, so a few may take longer.
     took.sort();
-    assert!(took[took.len() * 3 / 4] < AT_ONCE, "{took:?}");
+    in_time!(took[took.len() * 3 / 4] < AT_ONCE, "{took:?}");
 }
 
 async fn deleted_at_high_sequences(cx: Cx) {
@@ -95,7 +96,7 @@ async fn deleted_at_high_sequences(cx: Cx) {
         js.consumer("TEST", "c", json!({})).await;
         let begin = Instant::now();
         js.ok("CONSUMER.DELETE.TEST.c", Value::Null).await;
-        assert!(begin.elapsed() < AT_ONCE, "at {first_seq}: {:?}", begin.elapsed());
+        in_time!(begin.elapsed() < AT_ONCE, "at {first_seq}: {:?}", begin.elapsed());
     }
 }
 

@@ -3,7 +3,7 @@
 use super::super::jetstream_consumer::client::{Js, SECOND, numbers, start, status};
 use super::load;
 use crate::Cx;
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, in_time};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ async fn few_of_many(cx: Cx) {
         js.raw.send("SUB x.x x\r\n").await;
         let seqs: Vec<_> = js.msgs(4).await.iter().map(|msg| numbers(msg)[1]).collect();
         let took = worked() - before;
-        assert!(took < Duration::from_secs(2), "{storage}: {took:?}");
+        in_time!(took < Duration::from_secs(2), "{storage}: {took:?}");
         let second = BETWEEN as u64 + 2;
         assert_eq!(seqs, [1, second, second + 1, 2 * second]);
         js.raw.send("UNSUB x\r\n").await;
@@ -122,7 +122,7 @@ async fn at_once(cx: Cx) {
     took.sort();
     // Others use this machine too, so a few may take longer.
     let most = took[COUNT * 99 / 100];
-    assert!(most < Duration::from_millis(250), "{most:?}");
+    in_time!(most < Duration::from_millis(250), "{most:?}");
 }
 
 async fn all_in_order_to_everyone(cx: Cx) {

@@ -4,7 +4,7 @@ use super::super::jetstream_consumer::client::{Js, SECOND, start};
 use super::load;
 use crate::Cx;
 use crate::cases::js;
-use crate::kit::{PATIENCE, Server, eventually};
+use crate::kit::{PATIENCE, Server, eventually, in_time};
 use data_encoding::BASE64;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ async fn all_expired_while_it_was_away(cx: Cx) {
     eventually(PATIENCE, async || last.elapsed() > Duration::from_millis(4100)).await;
     let begin = Instant::now();
     let (_server, mut js) = start(&cx).await;
-    assert!(begin.elapsed() < RESTART, "{:?}", begin.elapsed());
+    in_time!(begin.elapsed() < RESTART, "{:?}", begin.elapsed());
     let end = COUNT as u64;
     eventually(PATIENCE, async || extent(&mut js, "ORDERS").await == [0, end + 1, end]).await;
 }
@@ -126,7 +126,7 @@ async fn one_subject_of_many_is_purged(cx: Cx) {
     load(&mut js, 50_000, &"x".repeat(1024), |number| format!("kv.{}", number % 1000)).await;
     let begin = Instant::now();
     let answer = js.ok("STREAM.PURGE.KV", json!({"filter": "kv.20"})).await;
-    assert!(begin.elapsed() < Duration::from_secs(2), "{:?}", begin.elapsed());
+    in_time!(begin.elapsed() < Duration::from_secs(2), "{:?}", begin.elapsed());
     assert_eq!(answer["purged"], 50);
     assert_eq!(extent(&mut js, "KV").await, [49_950, 1, 50_000]);
 }
@@ -140,7 +140,7 @@ async fn most_are_gone(cx: Cx) {
     load(&mut js, COUNT, "Hello World!", |_| "bar".to_owned()).await;
     let begin = Instant::now();
     let info = js.ok("STREAM.INFO.TEST", json!({"deleted_details": true})).await;
-    assert!(begin.elapsed() < Duration::from_secs(2), "{:?}", begin.elapsed());
+    in_time!(begin.elapsed() < Duration::from_secs(2), "{:?}", begin.elapsed());
     assert_eq!(state(&info), [2, 1, COUNT as u64 + 1]);
     assert_eq!(info["state"]["num_deleted"], COUNT - 1);
     assert_eq!(info["state"]["deleted"].as_array().map(Vec::len), Some(COUNT - 1));

@@ -2,6 +2,7 @@
 
 use super::super::jetstream_consumer::client::{Js, SECOND, start};
 use crate::Cx;
+use crate::kit::in_time;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ async fn at_high_sequences(cx: Cx) {
         let msg = js.fetch("TEST", "dlc", 1).await.remove(0);
         let begin = Instant::now();
         js.ack(&msg, "").await;
-        assert!(begin.elapsed() < Duration::from_secs(1), "{:?}", begin.elapsed());
+        in_time!(begin.elapsed() < Duration::from_secs(1), "{:?}", begin.elapsed());
         assert_eq!(js.info("TEST", "dlc").await["ack_floor"]["stream_seq"], first_seq);
     }
 }

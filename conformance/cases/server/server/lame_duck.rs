@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::net::TcpStream;
 
 use crate::Cx;
-use crate::kit::{PATIENCE, Raw, Server, eventually};
+use crate::kit::{PATIENCE, Raw, Server, eventually, in_time};
 
 crate::cases! {
     "server/server_test.go",
@@ -79,7 +79,8 @@ async fn clients_are_told_and_sent_away_one_by_one(cx: Cx) {
     assert_eq!(server.ended().await, Some(0));
     // Three clients are two pauses of half a second to one, far from the whole duration.
     let took = closing.elapsed();
-    assert!(took >= Duration::from_millis(900) && took < Duration::from_secs(10), "{took:?}");
+    assert!(took >= Duration::from_millis(900), "{took:?}");
+    in_time!(took < Duration::from_secs(10), "{took:?}");
     assert_eq!(server.log().matches("Entering lame duck mode").count(), 1);
 }
 

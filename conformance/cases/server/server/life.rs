@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::Cx;
+use crate::kit::in_time;
 use crate::kit::tls::Authority;
 
 crate::cases! {
@@ -130,7 +131,7 @@ async fn it_does_not_wait_for_those_who_say_nothing(cx: Cx) {
         .await;
         let start = Instant::now();
         assert_eq!(server.stop().await, Some(0), "{config}");
-        assert!(start.elapsed() < Duration::from_secs(3), "{config}: {:?}", start.elapsed());
+        in_time!(start.elapsed() < Duration::from_secs(3), "{config}: {:?}", start.elapsed());
         silent.read_to_close().await;
         stuck.read_to_close().await;
     }
@@ -147,7 +148,7 @@ async fn it_ends_fast_with_many_clients(cx: Cx) {
     }
     let start = Instant::now();
     assert_eq!(server.stop().await, Some(0));
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+    in_time!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     for c in &mut clients {
         c.read_to_close().await;
     }
