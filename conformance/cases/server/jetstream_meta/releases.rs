@@ -191,25 +191,30 @@ async fn restores_among_2_15(cx: Cx) {
 
 async fn restores(cx: &Cx, release: &str, meta_leader: usize) {
     let (servers, js) = among(cx, release, meta_leader).await;
-    // Older servers cannot read the archives of newer ones.
-    placed(&js, "S", 1, tags(&[&name(1)])).await;
-    js.consumer("S", "c", json!({})).await;
-    js.publish_many("S", 20).await;
-    js.ack_all(&js.fetch("S", "c", 5).await).await;
-    js.await_answer("CONSUMER.INFO.S.c", |info| info["ack_floor"]["stream_seq"] == 5).await;
-    let backup = backup(&js, "S").await;
     // The meta leader draws the server that takes the archive.
     let mut takers = BTreeSet::new();
-    for _ in 0..8 {
-        js.ask("STREAM.DELETE.S", Value::Null).await;
+    // A second after a restore, 2.14 proposes the consumers again unless it finds them, also into
+    // a later restore of that name. So each round has a stream of its own, which stays.
+    for round in 0..8 {
+        let own = &format!("S{round}");
+        // Older servers cannot read the archives of newer ones.
+        placed(&js, own, 1, tags(&[&name(1)])).await;
+        js.consumer(own, "c", json!({})).await;
+        js.publish_many(own, 20).await;
+        js.ack_all(&js.fetch(own, "c", 5).await).await;
+        let info = format!("CONSUMER.INFO.{own}.c");
+        js.await_answer(&info, |info| info["ack_floor"]["stream_seq"] == 5).await;
+        let backup = backup(&js, own).await;
+        js.ask(&format!("STREAM.DELETE.{own}"), Value::Null).await;
         copies(&servers, 0, 0).await;
-        restore(&js, "S", &backup, json!({"num_replicas": 3, "placement": null})).await;
+        restore(&js, own, &backup, json!({"num_replicas": 3, "placement": null})).await;
         copies(&servers, 3, 20).await;
-        takers.insert(js.stream_leader("S").await == 0);
-        settled(&js, "S.c", 3, |_| true).await;
-        assert_eq!(sequences(&js.fetch("S", "c", 1).await), [6]);
-        assert_eq!(js.publish("S", "").await, 21);
+        takers.insert(js.stream_leader(own).await == 0);
+        settled(&js, &format!("{own}.c"), 3, |_| true).await;
+        assert_eq!(sequences(&js.fetch(own, "c", 1).await), [6]);
+        assert_eq!(js.publish(own, "").await, 21);
         copies(&servers, 3, 21).await;
+        js.ask(&format!("STREAM.PURGE.{own}"), Value::Null).await;
         if takers.len() == 2 {
             break;
         }
