@@ -216,7 +216,7 @@ impl Server {
     /// Waits for a line of the log that contains the text, and returns the first one.
     #[track_caller]
     pub(crate) fn log_line<'a>(&'a self, contains: &'a str) -> BoxFuture<'a, String> {
-        Box::pin(self.log_line_from(0, contains))
+        self.log_line_from(0, contains)
     }
 
     /// [`Server::log_line`] that leaves out what the log held when its length was `from`.
@@ -259,7 +259,7 @@ impl Server {
     #[track_caller]
     pub(crate) fn reload_refused<'a>(&'a self, config: &'a str) -> BoxFuture<'a, String> {
         self.log.allow("Failed to reload server configuration");
-        self.reload_until(config, "Failed to reload server configuration")
+        Box::pin(self.reload_until(config, "Failed to reload server configuration"))
     }
 
     #[track_caller]

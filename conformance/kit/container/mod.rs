@@ -300,7 +300,7 @@ impl Container {
     /// Waits for a line of the log that contains the text, and returns the first one.
     #[track_caller]
     pub(crate) fn log_line<'a>(&'a self, contains: &'a str) -> BoxFuture<'a, String> {
-        Box::pin(self.log_line_from(0, contains))
+        self.log_line_from(0, contains)
     }
 
     /// [`Container::log_line`] that leaves out what the log held when its length was `from`.
