@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
+
+use super::deadline::Deadline;
 use super::log::Log;
-use super::wait::fail;
-use super::{Cx, PATIENCE, Server, Target, patience};
+use super::{Cx, PATIENCE, Server, Target};
 
 /// A server process yet to be started.
 pub(crate) struct Launch {
@@ -68,9 +69,9 @@ impl Launch {
 
     /// Starts the server and returns when it accepts connections.
     #[track_caller]
-    pub(crate) fn start(self) -> impl Future<Output = Server> + use<> {
+    pub(crate) fn start(self) -> BoxFuture<'static, Server> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             let own = self.folder().join("ports");
             let ports_dir = self.ports_dir.clone().unwrap_or_else(|| own.clone());
             std::fs::create_dir_all(&ports_dir).expect("the case's folder is writable");
@@ -83,14 +84,14 @@ impl Launch {
             let mut server = Server::new(self.cx.clone(), process, config, log, at);
             server.ready(&ports_dir).await;
             server
-        }
+        })
     }
 
     /// Starts another server than the one under test, in the case's folder and with its logs.
     #[track_caller]
-    pub(crate) fn start_as(self, target: &Target) -> impl Future<Output = Server> + use<> {
+    pub(crate) fn start_as(self, target: &Target) -> BoxFuture<'static, Server> {
         let (at, mut command) = (Location::caller(), target.command());
-        async move {
+        Box::pin(async move {
             let (folder, config) = (self.folder(), self.write_config());
             command.arg("-c").arg(config.as_ref().expect("a configuration"));
             command.arg("--ports_file_dir").arg(&folder).args(&self.args).envs(self.env.clone());
@@ -98,24 +99,21 @@ impl Launch {
             let mut server = Server::new(self.cx, process, config, log, at);
             server.ready(&folder).await;
             server
-        }
+        })
     }
 
     /// Runs the server until it exits by itself.
     #[track_caller]
-    pub(crate) fn run(self) -> impl Future<Output = Exit> + use<> {
+    pub(crate) fn run(self) -> BoxFuture<'static, Exit> {
         let at = Location::caller();
-        async move {
+        Box::pin(async move {
             std::fs::create_dir_all(self.folder()).expect("the case's folder is writable");
             let config = self.write_config();
             let (mut process, log) = self.spawn(self.command(config.as_deref()));
             // What a process says before it gives up is for the case to judge.
             log.allow("");
-            match process.exited().await {
-                Some(status) => self.exit(status),
-                None => fail(at, &format!("{:?} did not exit", self.args)),
-            }
-        }
+            self.exit(process.exited(at).await)
+        })
     }
 
     fn folder(&self) -> PathBuf {
@@ -183,13 +181,15 @@ impl Process {
         self.0.try_wait().expect("a child can be waited for")
     }
 
-    /// Waits until it has ended; `None` when it has not within the kit's patience.
-    pub(super) async fn exited(&mut self) -> Option<ExitStatus> {
-        let end = Instant::now() + patience(PATIENCE);
-        while self.status().is_none() && Instant::now() < end {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+    /// Waits until it has ended.
+    pub(super) async fn exited(&mut self, at: &'static Location<'static>) -> ExitStatus {
+        let deadline = Deadline::new(at, PATIENCE);
+        loop {
+            if let Some(status) = self.status() {
+                return status;
+            }
+            deadline.pause("the server has not ended").await;
         }
-        self.status()
     }
 }
 
