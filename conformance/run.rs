@@ -14,7 +14,7 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::case::{Body, Case, Kind};
 use crate::kit::container::{self, Skip};
-use crate::kit::{Cx, Target, is_time_out, patience};
+use crate::kit::{Cx, Target, is_time_out, patience, timed_out};
 use crate::pace::{self, Pace};
 use crate::{cases, differential};
 
@@ -298,14 +298,14 @@ fn run_once(case: &Case, target: &Target) -> Outcome {
                 let seconds = var("CONFORMANCE_TIMEOUT").and_then(|seconds| seconds.parse().ok());
                 let limit = patience(seconds.map_or(CASE_TIMEOUT, Duration::from_secs));
                 let done = tokio::time::timeout(limit, function(for_case)).await;
-                done.unwrap_or_else(|elapsed| panic!("not done after {limit:?}: {elapsed:?}"));
+                done.unwrap_or_else(|_| timed_out(format_args!("not done after {limit:?}")));
             });
         }
         Body::Nothing => {}
     }));
     let said = PANIC.with(|slot| slot.borrow_mut().take());
     // A server that panicked answers nothing, which is no matter of time.
-    let timed_out = said.as_deref().is_some_and(is_time_out) && !cx.has_panicked();
+    let is_late = said.as_deref().is_some_and(is_time_out) && !cx.has_panicked();
     let failure = match (outcome, said) {
         (Err(payload), None) => match payload.downcast::<Skip>() {
             Ok(skip) => return Outcome::Skipped(skip.0),
@@ -317,7 +317,7 @@ fn run_once(case: &Case, target: &Target) -> Outcome {
     };
     match failure {
         None => Outcome::Passed,
-        Some(message) => Outcome::failure(timed_out, format!("{message}\n{}", cx.logs())),
+        Some(message) => Outcome::failure(is_late, format!("{message}\n{}", cx.logs())),
     }
 }
 

@@ -8,7 +8,6 @@ use std::thread;
 
 use super::answers::{Answer, Difference, differences};
 use super::{Suite, golden, suites};
-use crate::kit::target::ours;
 
 /// What is asked of whom.
 struct Plan {
@@ -21,7 +20,7 @@ struct Plan {
 /// difference is meant.
 pub(crate) fn diff(args: &[String]) -> Result<bool, String> {
     let mut plan =
-        Plan { here: ours()?, filter: None, record: args.iter().any(|arg| arg == "--record") };
+        Plan { here: nats_testkit::server_binary().into(), filter: None, record: args.iter().any(|arg| arg == "--record") };
     plan.filter = args.iter().find(|arg| !arg.starts_with("--")).cloned();
     let all: Vec<Suite> = suites().into_iter().filter(|suite| plan.names(&suite.name)).collect();
     // One after the other, since the first may fetch upstream's binary.

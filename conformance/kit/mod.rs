@@ -135,6 +135,11 @@ impl Cx {
         self.0.logs.lock().unwrap().iter().find_map(|log| log.unexpected_error())
     }
 
+    /// Whether one of our servers has panicked.
+    pub(crate) fn has_panicked(&self) -> bool {
+        self.0.logs.lock().unwrap().iter().any(|log| log.text().contains("panicked at"))
+    }
+
     /// The logs of all servers of the case, for the report of a failure.
     pub(crate) fn logs(&self) -> String {
         self.0.logs.lock().unwrap().iter().map(|log| log.tail()).collect()

@@ -6,6 +6,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use nats_testkit::server_binary;
+
 use super::container::Skip;
 
 /// The release that the oracle is.
@@ -39,7 +41,7 @@ impl Target {
     /// The target that `CONFORMANCE_SERVER` names, or why it cannot be had.
     pub(crate) fn from_env() -> Result<Self, String> {
         match std::env::var("CONFORMANCE_SERVER").as_deref() {
-            Err(_) | Ok("" | "rust") => Self::new(TargetKind::Rust, ours()?),
+            Err(_) | Ok("" | "rust") => Self::new(TargetKind::Rust, server_binary().into()),
             Ok("upstream") => Self::new(TargetKind::Upstream, oracle()?),
             Ok("fake") => {
                 IMPATIENT.get_or_init(|| ());
@@ -62,7 +64,7 @@ impl Target {
     /// The server that this one is compared with: upstream's, or ours if that is under test.
     pub(crate) fn other(&self) -> Result<Self, String> {
         match self.kind {
-            TargetKind::Upstream => Self::new(TargetKind::Rust, ours()?),
+            TargetKind::Upstream => Self::new(TargetKind::Rust, server_binary().into()),
             TargetKind::Rust | TargetKind::Fake => Self::new(TargetKind::Upstream, oracle()?),
         }
     }
@@ -124,15 +126,6 @@ impl Target {
         }
         command
     }
-}
-
-/// Our server, which whoever runs this program has built.
-pub(crate) fn ours() -> Result<PathBuf, String> {
-    let path = std::env::var_os("CONFORMANCE_BINARY").filter(|path| !path.is_empty());
-    path.map(PathBuf::from).ok_or_else(|| {
-        "CONFORMANCE_BINARY names no server: `cargo test --features conformance` builds one"
-            .to_owned()
-    })
 }
 
 /// The upstream binary: named by the environment, or what `scripts/upstream` has or fetches.
