@@ -1,3 +1,57 @@
-//! What the tests share.
+//! What the tests share: codecs, server processes on loopback, and blocking clients that can send
+//! any bytes. Its own tests are in the program `library`, since `cargo test` leaves this package out.
 
+// The tests stand outside the server: they drive processes, files and sockets of their own.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
+
+mod client;
+pub mod jwt;
+pub mod mqtt;
 pub mod nats;
+pub mod oracle;
+mod paths;
+mod server;
+pub mod skips;
+
+pub use client::{Client, Message};
+pub use paths::{root, scratch, server_binary};
+pub use server::{Server, cluster, cluster_of, free_port};
+
+use std::time::{Duration, Instant};
+
+/// How long a test waits for something that must happen.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
+/// JetStream in the server's own directory.
+pub const JETSTREAM: &str = "jetstream { store_dir: \"<store>\" }\n";
+
+/// The accounts A, B, C and SYS. Each has one user, whose name and password are the account's name
+/// in lower case.
+pub const ACCOUNTS: &str = "
+accounts {
+    A { jetstream: on, users: [{user: a, password: a}] }
+    B { jetstream: on, users: [{user: b, password: b}] }
+    C { jetstream: on, users: [{user: c, password: c}] }
+    SYS { users: [{user: sys, password: sys}] }
+}
+system_account: SYS
+";
+
+/// Polls until `check` has a result.
+#[track_caller]
+pub fn eventually<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
+    eventually_after(Duration::ZERO, what, check)
+}
+
+/// Like [`eventually`], for what the server delays by about `delay`.
+#[track_caller]
+pub fn eventually_after<T>(delay: Duration, what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + delay + PATIENCE;
+    loop {
+        if let Some(result) = check() {
+            return result;
+        }
+        assert!(Instant::now() < end, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}

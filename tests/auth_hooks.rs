@@ -1,7 +1,5 @@
 //! The authentication hooks of programs that embed the server.
 
-#![allow(clippy::unwrap_used)]
-
 use nats_server::base::Env;
 use nats_server::base::net::Stream;
 use nats_server::config::{Command, parse_args};

@@ -1,18 +1,15 @@
 //! Generates the tables of `docs/configuration.md` from `config::schema`, and holds the schema
 //! against upstream's keys and `nats-server -t`.
 //!
-//! `UPDATE_DOCS=1 cargo test --test configuration` rewrites the tables, and leaves the prose. A new
+//! `UPDATE_DOCS=1 cargo test --test server configuration::` rewrites the tables, and leaves the prose. A new
 //! block needs its heading on the page, and below it a line `| key |` where the table belongs.
-
-// The tests stand outside the server: they drive processes and files of their own.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
 
 use nats_server::config::schema::{Mark, PublishRate, Reloads, Row, TOP_LEVEL, Table, Type};
 use nats_server::model::Rate;
+use nats_testkit::{root, server_binary};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 const PAGE: &str = "docs/configuration.md";
@@ -44,7 +41,7 @@ fn the_page_has_the_tables_of_the_schema() {
         page.lines().zip(generated.lines()).find(|(a, b)| a != b).unwrap_or_default();
     panic!(
         "{PAGE} differs from src/config/schema/.\n  page: {is}\nschema: {wanted}\n\
-         Rewrite its tables with `UPDATE_DOCS=1 cargo test --test configuration`."
+         Rewrite its tables with `UPDATE_DOCS=1 cargo test --test server configuration::`."
     );
 }
 
@@ -262,7 +259,7 @@ fn check(path: &str, entry: &str) -> String {
         Some(list) => format!("{list}: [ {{ {inner} }} ]"),
         None => format!("{block}: {{ {inner} }}"),
     });
-    let mut command = Command::new(env!("CARGO_BIN_EXE_nats-server"));
+    let mut command = Command::new(server_binary());
     command.args(["-t", "-c", "/dev/stdin"]).env("READER_PASSWORD", "secret");
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut server = command.spawn().unwrap();
@@ -285,10 +282,6 @@ fn tsv(name: &str) -> Vec<Vec<String>> {
 
 fn read(name: &str) -> String {
     fs::read_to_string(root().join(name)).unwrap()
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 fn report(problems: &[String]) {

@@ -1,18 +1,16 @@
 //! The fuzz targets (`fuzz/targets.rs`) without a fuzzer: everything in `fuzz/corpus/`, then
 //! seeded damage to it.
 //!
-//! `FUZZ_SECONDS=60 cargo test --test fuzz_regressions -- --nocapture` goes on for so long on
+//! `FUZZ_SECONDS=60 cargo test --test library fuzz_regressions -- --nocapture` goes on for so long on
 //! each target and tells how many inputs it tried; `FUZZ_SEED` starts it elsewhere. A failing
 //! input is written to `fuzz/artifacts/`, to be kept in the corpus with the fix.
-
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 #[path = "../fuzz/targets.rs"]
 mod targets;
 
 use nats_server::base::Rng;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Inputs tried on each target in an ordinary run.
@@ -228,7 +226,7 @@ fn wal() {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz")
+    nats_testkit::root().join("fuzz")
 }
 
 fn run(name: &str) {

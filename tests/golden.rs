@@ -2,8 +2,6 @@
 //! upstream's own order is fixed. What it could write is checked against the inventory of its
 //! fields.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 use nats_server::base::json;
 use nats_server::ds::expiries::Expiries;
 use nats_server::ds::seq_set::SeqSet;
@@ -16,12 +14,12 @@ use nats_server::store::sources::{SourceState, Sources};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
 fn golden(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/golden").join(path)
+    nats_testkit::root().join("conformance/golden").join(path)
 }
 
 fn file(path: &str) -> Vec<u8> {

@@ -13,15 +13,7 @@
 //! is skipped and says so. With `CONFORMANCE_REQUIRE=1` it fails. The second pass needs the `nats` CLI
 //! on the `PATH`, and is always skipped without it: pip and Debian do not have it.
 
-// The tests stand outside the server: they drive processes and files of their own.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-#[path = "guards/kit/mod.rs"]
-mod kit;
-#[allow(dead_code)]
-mod oracle;
-mod skips;
-
+use nats_testkit::{eventually_after, free_port, oracle, scratch, server_binary, skips};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -104,7 +96,7 @@ fn migrate(setting: &str, steps: &str) {
 }
 
 fn read(name: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap()
+    fs::read_to_string(nats_testkit::root().join(name)).unwrap()
 }
 
 /// Runs the marked blocks of `page` in order. `upstream` is `nats-server-upstream` to them.
@@ -124,7 +116,7 @@ fn run_with(client: Client, page: &str, upstream: Option<&Path>) {
     let dir = TempDir::new().unwrap();
     let (dir, bin) = (dir.path(), dir.path().join("bin"));
     fs::create_dir(&bin).unwrap();
-    symlink(kit::Server::binary(), bin.join("nats-server")).unwrap();
+    symlink(server_binary(), bin.join("nats-server")).unwrap();
     if let Some(upstream) = upstream {
         symlink(fs::canonicalize(upstream).unwrap(), bin.join("nats-server-upstream")).unwrap();
     }
@@ -142,7 +134,7 @@ fn run_with(client: Client, page: &str, upstream: Option<&Path>) {
     let mut shell = Shell { process: command.spawn().unwrap(), log: dir.join("log") };
 
     let ended = || shell.process.try_wait().unwrap();
-    let status = kit::eventually_after(Duration::from_secs(90), "the examples have run", ended);
+    let status = eventually_after(Duration::from_secs(90), "the examples have run", ended);
     assert!(status.success(), "an example failed");
     for (file, expected) in outputs {
         assert_eq!(fs::read_to_string(dir.join(file)).unwrap(), expected);
@@ -188,7 +180,7 @@ fn script(client: Client, page: &str, dir: &Path) -> (String, Vec<(String, Strin
 
 fn with_free_ports(page: &str) -> String {
     let free: HashMap<&str, String> =
-        PORTS.into_iter().map(|port| (port, kit::free_port().to_string())).collect();
+        PORTS.into_iter().map(|port| (port, free_port().to_string())).collect();
     let runs = page.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
     let runs = runs.map(|run| std::str::from_utf8(run).unwrap());
     runs.map(|run| free.get(run).map_or(run, String::as_str)).collect()
@@ -221,10 +213,9 @@ fn nats_py() -> Option<&'static Path> {
 }
 
 fn install_nats_py() -> Result<PathBuf, String> {
-    let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let cache = scratch();
     let folder = cache.join(NATS_PY);
     if !folder.exists() {
-        fs::create_dir_all(cache).unwrap();
         // An interrupted installation must not look like a finished one.
         let work = TempDir::new_in(cache).unwrap();
         let mut pip = Command::new("python3");

@@ -1,8 +1,6 @@
 //! A Raft group's directory: those of upstream's servers (`scripts/golden-raft`), and what is left
 //! of ours after crashes and damage.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 use bytes::Bytes;
 use nats_server::base::Env;
 use nats_server::base::fs::{CrashFs, Fault, Fs, OsFs, copy_tree};
@@ -28,7 +26,7 @@ fn peer(letter: u8) -> PeerId {
 
 /// The groups of a server that was stopped or killed, by the first letter of their names.
 fn golden(set: &str) -> Vec<(char, PathBuf)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/golden/raft").join(set);
+    let root = nats_testkit::root().join("conformance/golden/raft").join(set);
     let first = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().chars().next();
     OsFs.read_dir(&root).unwrap().into_iter().map(|path| (first(&path).unwrap(), path)).collect()
 }

@@ -4,11 +4,6 @@
 //! The oracle is `$NATS_SERVER_UPSTREAM`. Without one the tests say so and are skipped, unless
 //! `CONFORMANCE_REQUIRE=1`.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-mod oracle;
-mod skips;
-
 use nats_server::base::Env;
 use nats_server::base::fs::OsFs;
 use nats_server::config::jetstream::StoreCipher;
@@ -20,7 +15,7 @@ use nats_server::store::file::crypt::KeyRing;
 use nats_server::store::file::recover::{self, Options, Recovered};
 use nats_server::store::file::restore::{Limits, restore};
 use nats_server::store::file::snapshot::{self, Source};
-use oracle::Oracle;
+use nats_testkit::oracle::{self, Oracle};
 use serde_json::{Value, json};
 use sha2::Digest;
 use std::ops::ControlFlow;
@@ -280,7 +275,7 @@ fn upstream_opens_what_was_converted() {
 /// What servers of several versions made of a stream: `conformance/golden/snapshots`.
 #[test]
 fn snapshots_of_other_versions_are_restored() {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/golden/snapshots");
+    let golden = nats_testkit::root().join("conformance/golden/snapshots");
     for version in ["2.10.25", "2.14.0", "2.15.1"] {
         let archive = std::fs::read(golden.join(format!("{version}.s2"))).unwrap();
         let expected = std::fs::read(golden.join(format!("{version}.json"))).unwrap();

@@ -4,26 +4,18 @@
 //! oracle, `$NATS_SERVER_UPSTREAM`. Without one it says so and is skipped, unless
 //! `CONFORMANCE_REQUIRE=1`.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-// Another test uses the rest.
-#[allow(dead_code)]
-mod oracle;
-mod skips;
-
-use oracle::Oracle;
+use nats_testkit::oracle::{self, Oracle};
+use nats_testkit::server_binary;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-const SERVER: &str = env!("CARGO_BIN_EXE_nats-server");
-
 /// A copy of the store of a server that was stopped; the folder of its streams.
 fn store(name: &str) -> (PathBuf, PathBuf) {
     let root = oracle::folder(name);
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/golden/stores/stopped");
+    let golden = nats_testkit::root().join("conformance/golden/stores/stopped");
     let copied = Command::new("cp").arg("-r").arg(golden.join("jetstream")).arg(&root).status();
     assert!(copied.unwrap().success());
     let streams = root.join("jetstream/$G/streams");
@@ -38,7 +30,7 @@ fn run(command: &mut Command) -> (i32, String, String) {
 }
 
 fn nats_store(args: &[&str]) -> Command {
-    let mut command = Command::new(SERVER);
+    let mut command = Command::new(server_binary());
     command.arg("store").args(args).stdin(Stdio::null());
     command
 }
@@ -70,7 +62,10 @@ fn a_dump_that_failed_makes_no_stream() {
     std::fs::write(&config, checked["streams"][0]["config"].to_string()).unwrap();
     let pipe = |from: &Path| {
         let script = r#""$1" store dump "$2" | "$1" store load "$3" --stream "$4""#;
-        run(Command::new("sh").args(["-c", script, "sh", SERVER]).args([from, &to, &config]))
+        run(Command::new("sh")
+            .args(["-c", script, "sh"])
+            .arg(server_binary())
+            .args([from, &to, &config]))
     };
     let (status, told, problem) = pipe(&streams.join("NONE"));
     assert_eq!((status, &told[..], to.exists()), (2, "", false));

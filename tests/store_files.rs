@@ -4,20 +4,13 @@
 //! The oracle is `$NATS_SERVER_UPSTREAM`. Without one the test says so and is skipped, unless
 //! `CONFORMANCE_REQUIRE=1`.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-// Other tests use the rest.
-#[allow(dead_code)]
-mod oracle;
-mod skips;
-
 use nats_server::base::{Env, Rng};
 use nats_server::config::jetstream::StoreCipher;
 use nats_server::model::{FileStreamInfo, StreamConfig, StreamState, Time};
 use nats_server::store::file::crypt::KeyRing;
 use nats_server::store::file::store::{FileStore, Options};
 use nats_server::store::stream::{Filter, NewMessage, StoredMessage, StreamStore};
-use oracle::Oracle;
+use nats_testkit::oracle::{self, Oracle};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

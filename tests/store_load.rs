@@ -4,14 +4,8 @@
 //! The oracle is `$NATS_SERVER_UPSTREAM`. Without one the test says so and is skipped, unless
 //! `CONFORMANCE_REQUIRE=1`.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-// Another test uses the rest.
-#[allow(dead_code)]
-mod oracle;
-mod skips;
-
-use oracle::Oracle;
+use nats_testkit::oracle::{self, Oracle};
+use nats_testkit::server_binary;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::Path;
@@ -60,7 +54,7 @@ fn message(stream: &str, seq: u64) -> Value {
 }
 
 fn ours(args: &[&str], input: &str) -> String {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_nats-server"))
+    let mut child = Command::new(server_binary())
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -1,10 +1,8 @@
 //! What the compiler does not enforce about the shape of the house: layers, file sizes, stubs,
 //! where a connection's kind may decide anything, ignored tests, the errors that cases allow.
 
-#![allow(clippy::disallowed_methods)]
-
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The floors of `src/`; a module imports only from floors below its own.
 const LAYERS: &[(u8, &[&str])] = &[
@@ -337,8 +335,8 @@ fn the_kind_of_a_connection_decides_only_in_its_room() {
 }
 
 /// Everything of ours that is compiled.
-const ALL: [&str; 8] =
-    ["src", "tests", "sim", "conformance", "interop", "benches", "examples", "fuzz"];
+const ALL: [&str; 9] =
+    ["src", "tests", "testkit", "sim", "conformance", "interop", "benches", "examples", "fuzz"];
 
 /// A file of Rust, named from the root of the repository.
 struct Source {
@@ -460,7 +458,7 @@ fn no_line_has(folders: &[&str], words: &[&str], concerned: impl Fn(&str) -> boo
 }
 
 fn sources(folders: &[&str]) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = nats_testkit::root();
     let mut paths: Vec<PathBuf> = folders.iter().map(|folder| root.join(folder)).collect();
     let mut sources = Vec::new();
     while let Some(path) = paths.pop() {

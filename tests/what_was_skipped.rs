@@ -1,11 +1,10 @@
 //! Ends `cargo test` with what it skipped and why. Cargo runs test programs in the order of their
-//! names, so this one's must sort last.
+//! packages' names and then their own, so both must sort last.
 
 // The tests stand outside the server: they use files of their own.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod skips;
-
+use nats_testkit::skips;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

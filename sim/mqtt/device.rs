@@ -3,11 +3,11 @@
 
 use super::Fleet;
 use super::link::{Hello, Link, PINGRESP, REFUSED, SUBACK};
-use super::packets::{
-    Message, PUBACK, PUBCOMP, PUBREC, PUBREL, RECEIVE_MAX, SESSION_EXPIRY, ack, long, packet, short,
-};
 use crate::context::{Checked, Phase, SECOND, Sim};
 use crate::ensure;
+use nats_testkit::mqtt::packets::{
+    Message, PUBACK, PUBCOMP, PUBREC, PUBREL, RECEIVE_MAX, SESSION_EXPIRY, ack, long, packet, short,
+};
 use std::rc::Rc;
 
 /// Longer than any run, with all steps of its clocks.

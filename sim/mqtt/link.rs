@@ -1,9 +1,9 @@
 //! One connection of an MQTT 5 device.
 
-use super::packets::{Message, Property, packet, sized, text};
 use crate::context::{SECOND, Sim};
 use crate::node::{MQTT_PORT, Node};
 use nats_server::base::net::Stream;
+use nats_testkit::mqtt::packets::{Message, Property, packet, sized, text};
 use std::rc::Rc;
 use std::time::Duration;
 

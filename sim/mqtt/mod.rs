@@ -3,17 +3,13 @@
 mod device;
 mod ledger;
 mod link;
-// The tests of MQTT 5 use more of it.
-#[allow(dead_code, clippy::unwrap_used)]
-#[path = "../../tests/mqtt5/packets.rs"]
-mod packets;
 
 use crate::context::{Checked, PATIENCE, Phase, SECOND, Sim};
 use crate::ensure;
 use device::{Device, Interest};
 use ledger::{Ledger, WILLS};
 use link::{Hello, Link, PINGRESP, SUBACK};
-use packets::{Message, SESSION_EXPIRY, WILL_DELAY, long};
+use nats_testkit::mqtt::packets::{Message, SESSION_EXPIRY, WILL_DELAY, long};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! Each action is done in the page, and then checked over the API.
 
-use crate::kit::{Client, eventually};
-use crate::scene::{Scene, add_consumer, add_stream, info, last, pull, store};
+use super::scene::{Scene, add_consumer, add_stream, info, last, pull, store};
+use nats_testkit::{Client, eventually};
 use serde_json::{Value, json};
 
 /// Moves the leader that `leader` reads to another server, by the button `verb`.
@@ -218,7 +218,7 @@ fn messages_are_published_requested_and_traced() {
     tab.go("live?tab=advisories");
     tab.click("Listen");
     let mut n = 0;
-    tab.until_with(&crate::browser::with_text("td", "CONSUMER.CREATED.S"), || {
+    tab.until_with(&super::browser::with_text("td", "CONSUMER.CREATED.S"), || {
         n += 1;
         add_consumer(client, "S", &format!("c{n}"), json!({"num_replicas": 1}));
     });

@@ -1,6 +1,6 @@
 //! A tab of headless Chromium, driven by the DevTools protocol over a pipe.
 
-use crate::kit::Server;
+use nats_testkit::Server;
 use rustix::process::{Pid, Signal, getuid, kill_process_group};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
@@ -36,7 +36,7 @@ impl Tab {
         static TURN: Mutex<()> = Mutex::new(());
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|dir| dir.join("chromium").is_file()) {
-            crate::skips::skip("no chromium on the PATH");
+            nats_testkit::skips::skip("no chromium on the PATH");
             return None;
         }
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,8 +1,8 @@
 //! What holds while the user only looks.
 
-use crate::browser::{Tab, with_text};
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server};
-use crate::scene::{LOGIN, Scene, add_consumer, add_stream, info, pull, store};
+use super::browser::{Tab, with_text};
+use super::scene::{LOGIN, Scene, add_consumer, add_stream, info, pull, store};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server};
 use serde_json::{Value, json};
 
 const MARKUP: &str = "<img/src=x/onerror=alert(1)><i>\"'&lt;";

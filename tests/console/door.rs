@@ -1,7 +1,7 @@
 //! `/console/ws` is a door for clients: it is shut unless configured, and only for the own page.
 
-use crate::kit::{ACCOUNTS, PATIENCE, Server, eventually, free_port};
-use crate::scene::LOGIN;
+use super::scene::LOGIN;
+use nats_testkit::{ACCOUNTS, PATIENCE, Server, eventually, free_port, server_binary};
 use rustix::process::Signal;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -137,7 +137,7 @@ fn the_credentials_of_monitoring_come_first() {
 #[test]
 fn a_door_that_is_weaker_than_the_client_port_is_refused() {
     let mut server = Server::stopped("n1", "");
-    crate::findings::write_certificate(&server.path(""));
+    super::findings::write_certificate(&server.path(""));
     let tls = "tls { cert_file: cert.pem, key_file: key.pem, ca_file: cert.pem, verify: true }";
     for (config, problem) in [
         (String::new(), "needs a monitoring port"),
@@ -147,7 +147,7 @@ fn a_door_that_is_weaker_than_the_client_port_is_refused() {
         (format!("https_port: 8222\n{tls}\nhttp_authorization {{ verify: true }}"), ")\n"),
     ] {
         std::fs::write(server.path("checked.conf"), format!("{LOGIN}{config}")).unwrap();
-        let mut check = std::process::Command::new(Server::binary());
+        let mut check = std::process::Command::new(server_binary());
         check.args(["-t", "-c", "checked.conf"]).current_dir(server.path(""));
         let output = check.output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -168,7 +168,7 @@ fn a_door_that_is_weaker_than_the_client_port_is_refused() {
 #[test]
 fn over_https_a_certificate_names_the_user() {
     let mut server = Server::stopped("n1", "");
-    crate::findings::write_certificate(&server.path(""));
+    super::findings::write_certificate(&server.path(""));
     let config = format!(
         "{LOGIN}listen: 127.0.0.1:{}\nhttps: 127.0.0.1:{}\nhttp_authorization {{ verify: true }}\n\
          tls {{ cert_file: cert.pem, key_file: key.pem, ca_file: cert.pem, verify_and_map: true }}\n\
@@ -219,7 +219,7 @@ fn the_page_is_served_below_the_base_path_for_its_own_origin() {
     let address = format!("The console is at http://127.0.0.1:{}/nats/console/\n", server.http);
     assert!(server.log().contains(&address));
     let head = |path: &str| get(&server, path, "Host: h\r\n").0.to_lowercase();
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/monitor/console/page");
+    let page = nats_testkit::root().join("src/monitor/console/page");
     let mut bytes = 0;
     for name in page_files(&page) {
         let path = format!("/nats/console/{name}");

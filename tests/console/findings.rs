@@ -1,8 +1,8 @@
 //! Each finding is provoked, and then seen on the overview.
 
-use crate::browser::{Tab, with_text};
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, eventually, free_port};
-use crate::scene::{Scene, add_consumer, add_stream, pull, store};
+use super::browser::{Tab, with_text};
+use super::scene::{Scene, add_consumer, add_stream, pull, store};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, eventually, free_port};
 use rustix::process::Signal;
 use serde_json::json;
 use std::path::Path;

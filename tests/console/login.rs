@@ -1,10 +1,10 @@
 //! The ways to log in, and what each user may do.
 
-use crate::browser::Tab;
-use crate::kit::jwt::{Key, operator_of};
-use crate::kit::{JETSTREAM, Server};
-use crate::scene::{LOGIN, add_stream, store};
+use super::browser::Tab;
+use super::scene::{LOGIN, add_stream, store};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::{Key, operator_of};
+use nats_testkit::{JETSTREAM, Server};
 use rustix::process::Signal;
 use serde_json::json;
 

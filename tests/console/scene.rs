@@ -1,8 +1,7 @@
 //! A mixed cluster of three with a browser: n1 serves the console, and n2 is upstream's.
 
-use crate::browser::Tab;
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster_of, eventually};
-use crate::oracle;
+use super::browser::Tab;
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster_of, eventually, oracle};
 use serde_json::{Value, json};
 
 pub const LOGIN: &str = "console { login: true }\n";
@@ -62,7 +61,12 @@ fn merged(mut base: Value, more: Value) -> Value {
 
 /// The answer to a request that needs a leader, once that can be reached and has answered it.
 #[track_caller]
-fn answered(client: &mut Client, subject: &str, headers: &str, body: &[u8]) -> crate::kit::Message {
+fn answered(
+    client: &mut Client,
+    subject: &str,
+    headers: &str,
+    body: &[u8],
+) -> nats_testkit::Message {
     eventually(&format!("{subject} has a responder"), || {
         Some(client.request(subject, headers, body))
             .filter(|answer| !answer.headers.starts_with("NATS/1.0 503"))

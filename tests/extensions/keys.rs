@@ -1,7 +1,7 @@
 //! Which `ext.` keys are refused, and what becomes of those that are stored already.
 
-use crate::kit::{Client, Server, cluster};
-use crate::{config, metric, oracle};
+use super::{config, metric};
+use nats_testkit::{Client, Server, cluster, oracle};
 use serde_json::{Value, json};
 
 fn stream(metadata: &Value) -> Value {

@@ -1,8 +1,8 @@
 //! Dead letters.
 
-use crate::kit::{Server, cluster, eventually};
-use crate::scene::{Delivery, MS, Scene, header};
-use crate::{config, leader_in, metric, oracle, statements};
+use super::scene::{Delivery, MS, Scene, header, statements};
+use super::{config, leader_in, metric};
+use nats_testkit::{Server, cluster, eventually, oracle};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

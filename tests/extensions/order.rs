@@ -1,8 +1,8 @@
 //! Order per key.
 
-use crate::kit::{Server, cluster, eventually};
-use crate::scene::{Delivery, MS, Scene, header};
-use crate::{config, metric, oracle, statements};
+use super::scene::{Delivery, MS, Scene, header, statements};
+use super::{config, metric};
+use nats_testkit::{Server, cluster, eventually, oracle};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

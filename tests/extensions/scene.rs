@@ -1,6 +1,6 @@
 //! A stream with the consumer `C`, on one server or in a cluster.
 
-use crate::kit::{Client, Message, Server, eventually};
+use nats_testkit::{Client, Message, Server, eventually};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -8,24 +8,24 @@ pub const MS: u64 = 1_000_000;
 
 /// Makes a test of each statement on one server, and one test of all in a cluster. Each runs with
 /// files and in memory.
-#[macro_export]
 macro_rules! statements {
     ($($name:ident),+ $(,)?) => {
         mod one_server {
             $(#[test]
             fn $name() {
-                let server = $crate::kit::Server::start(&$crate::config());
-                $crate::scene::run_all(&server, 1, &[(stringify!($name), super::$name)]);
+                let server = nats_testkit::Server::start(&$crate::extensions::config());
+                $crate::extensions::scene::run_all(&server, 1, &[(stringify!($name), super::$name)]);
             })+
         }
 
         #[test]
         fn all_hold_in_a_cluster() {
-            let servers = $crate::kit::cluster(3, &$crate::config());
-            $crate::scene::run_all(&servers[0], 3, &[$((stringify!($name), $name)),+]);
+            let servers = nats_testkit::cluster(3, &$crate::extensions::config());
+            $crate::extensions::scene::run_all(&servers[0], 3, &[$((stringify!($name), $name)),+]);
         }
     };
 }
+pub(super) use statements;
 
 type Statement = (&'static str, fn(&mut Scene));
 
@@ -258,14 +258,14 @@ impl Scene {
     pub fn follow(&mut self, servers: &[Server], at: usize) {
         let series = self.series("CONSUMER", "leader", "");
         eventually("the server serves the consumer", || {
-            (crate::metric(&servers[at], &series) == Some(1.0)).then_some(())
+            (super::metric(&servers[at], &series) == Some(1.0)).then_some(())
         });
         self.client = servers[at].client("a");
     }
 
     /// Gives the consumer another leader, and connects to that.
     pub fn fail_over(&mut self, servers: &[Server]) {
-        let next = (crate::leader_in(&self.info()) + 1) % servers.len();
+        let next = (super::leader_in(&self.info()) + 1) % servers.len();
         self.move_leader("CONSUMER", next);
         self.follow(servers, next);
     }

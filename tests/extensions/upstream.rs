@@ -1,9 +1,9 @@
 //! Clusters that have upstream's servers in them, or go back to those.
 
-use crate::kit::{Server, cluster, cluster_of, eventually};
-use crate::order::leave_deferred;
-use crate::scene::{Delivery, MS, Scene, header};
-use crate::{config, metric, oracle};
+use super::order::leave_deferred;
+use super::scene::{Delivery, MS, Scene, header};
+use super::{config, metric};
+use nats_testkit::{Server, cluster, cluster_of, eventually, oracle};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Small requests to JetStream's API pile up no answers for a slow server.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

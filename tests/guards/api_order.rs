@@ -1,6 +1,6 @@
 //! API requests wait only for their own stream, and take effect in the order in which they were sent.
 
-use crate::kit::{Client, JETSTREAM, Server};
+use nats_testkit::{Client, JETSTREAM, Server};
 use serde_json::{Value, json};
 
 /// Sends requests in one write. Returns the answers as they come, with the numbers of their requests.

@@ -1,9 +1,6 @@
 //! An archive is checked and counted like the requests that would have made its stream, and its
 //! transfer holds nothing that other accounts need.
 
-use crate::kit::{
-    ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, eventually, eventually_after,
-};
 use nats_server::base::limits::MAX_ACCOUNT_ASSIGNMENT_BYTES;
 use nats_server::jetstream::plan::table::{Change, Op, Table};
 use nats_server::model::{ConsumerState, Pending};
@@ -15,6 +12,9 @@ use nats_server::store::file::index::Index;
 use nats_server::store::file::record::{append_message, append_skipped, append_tombstone};
 use nats_server::store::file::state::{BlockState, Totals};
 use nats_server::wire::s2;
+use nats_testkit::{
+    ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, eventually, eventually_after,
+};
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,10 +1,10 @@
 //! A connection that has not logged in costs little, and cannot stop the server.
 
-use crate::kit::jwt::{Key, operator_of};
-use crate::kit::{Client, JETSTREAM, PATIENCE, Server, eventually, free_port};
 use nats_server::auth::nkey::Kind;
 use nats_server::base::limits::{RESOLVER_FETCHES_MAX, WEB_RESPONSE_MAX};
 use nats_server::wire::s2;
+use nats_testkit::jwt::{Key, operator_of};
+use nats_testkit::{Client, JETSTREAM, PATIENCE, Server, eventually, free_port};
 use serde_json::json;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -2,10 +2,10 @@
 //!
 //! These tests compare progress, not times: a bystander gets many answers while few long steps end.
 
-use crate::kit::jwt::Key;
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
 use nats_server::auth::nkey::Kind;
 use nats_server::wire::s2;
+use nats_testkit::jwt::Key;
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

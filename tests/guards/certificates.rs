@@ -2,7 +2,7 @@
 
 mod ambiguous;
 
-use crate::kit::{PATIENCE, Server};
+use nats_testkit::{PATIENCE, Server};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, GeneralSubtree, IsCa, Issuer,
     KeyPair, NameConstraints, SanType,

@@ -1,8 +1,8 @@
 //! Connected users and leaf nodes lose what their account or the operator withdraws.
 
-use crate::kit::jwt::Key;
-use crate::kit::{Client, Server, eventually, free_port};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::Key;
+use nats_testkit::{Client, Server, eventually, free_port};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

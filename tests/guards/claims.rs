@@ -1,9 +1,9 @@
 //! Every restriction in a JWT or an auth callout's response holds.
 
-use crate::kit::jwt::{Key, claims_of, operator_of};
-use crate::kit::{Client, Server, eventually, free_port};
 use nats_server::auth::nkey::Kind;
 use nats_server::wire::s2;
+use nats_testkit::jwt::{Key, claims_of, operator_of};
+use nats_testkit::{Client, Server, eventually, free_port};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
@@ -295,7 +295,7 @@ fn large_permissions_count_against_their_account() {
     let mut clients: Vec<_> = (0..20).map_while(|_| log_in(&server, &jwt)).collect();
     assert_eq!(clients.len(), 16);
     clients.pop();
-    crate::kit::eventually("a closed connection makes room", || log_in(&server, &jwt));
+    nats_testkit::eventually("a closed connection makes room", || log_in(&server, &jwt));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A confirmed ack survives a kill, without a write of the consumer's whole state.
 
-use crate::kit::{Client, JETSTREAM, Server, eventually};
+use nats_testkit::{Client, JETSTREAM, Server, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

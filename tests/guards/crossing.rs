@@ -1,8 +1,8 @@
 //! A subject that a client chose for one purpose does not lead the server to publish elsewhere.
 
-use crate::kit::jwt::Key;
-use crate::kit::{Client, JETSTREAM, Server, cluster, eventually, free_port};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::Key;
+use nats_testkit::{Client, JETSTREAM, Server, cluster, eventually, free_port};
 use serde_json::{Value, json};
 
 /// B imports the stream `news` and the service `help` from A.

@@ -1,6 +1,6 @@
 //! Deliveries take bounded memory, and those that cause others take turns.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, eventually, free_port};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, eventually, free_port};
 use serde_json::{Value, json};
 
 /// More cycles than any machine that runs the tests has network threads.

@@ -1,6 +1,6 @@
 //! A shortage of file descriptors fails single operations, and passes.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, eventually};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, eventually};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use serde_json::{Value, json};
 use std::fs;

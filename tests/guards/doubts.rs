@@ -1,6 +1,6 @@
 //! A server whose logs may lack entries, as after a power cut, passes nothing off as sound.
 
-use crate::kit::{JETSTREAM, Server, cluster, eventually};
+use nats_testkit::{JETSTREAM, Server, cluster, eventually, server_binary};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -149,7 +149,7 @@ fn the_dump_of_a_killed_replica_says_that_it_may_lack_messages() {
     kill(&mut servers[0]);
     servers[1].stop();
     for (server, warns) in servers.iter().zip([true, false]) {
-        let mut dump = std::process::Command::new(Server::binary());
+        let mut dump = std::process::Command::new(server_binary());
         dump.args(["store", "dump"]).arg(server.store().join("jetstream/$G/streams/S"));
         let dump = dump.output().unwrap();
         assert!(dump.status.success());

@@ -1,6 +1,6 @@
 //! An export gives away only the subjects that a subscription to it would get.
 
-use crate::kit::{JETSTREAM, Server};
+use nats_testkit::{JETSTREAM, Server, server_binary};
 use serde_json::json;
 
 #[test]
@@ -15,7 +15,7 @@ fn a_token_that_begins_with_a_star_is_no_wildcard() {
     };
     let check = |imported: &str| {
         let server = Server::stopped("n1", &config(imported));
-        let mut command = std::process::Command::new(Server::binary());
+        let mut command = std::process::Command::new(server_binary());
         command.arg("-t").arg("-c").arg(server.path("server.conf")).output().unwrap()
     };
     assert!(check("events.*_public").status.success());

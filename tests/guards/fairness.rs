@@ -1,6 +1,6 @@
 //! No request keeps threads or queues from other accounts.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use serde_json::json;
 
 #[test]

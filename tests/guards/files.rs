@@ -1,6 +1,6 @@
 //! The store belongs to one process and to its owner.
 
-use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
+use nats_testkit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually, server_binary};
 use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
@@ -68,9 +68,7 @@ fn store_commands_read_but_do_not_write_beside_a_server() {
     let mut server = server_with_message();
     fs::write(server.path("T.json"), r#"{"name": "T"}"#).unwrap();
     let store = |server: &Server, args: &[&str]| -> Output {
-        let binary = std::env::var("GUARDS_BINARY");
-        let mut command =
-            Command::new(binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_nats-server")));
+        let mut command = Command::new(server_binary());
         command.current_dir(server.path("")).arg("store").args(args).output().unwrap()
     };
     let load = ["load", "store/jetstream/A/streams/T", "--stream", "T.json", "--empty"];

@@ -1,6 +1,6 @@
 //! No header or subject that a client wrote decides who asked.
 
-use crate::kit::{Client, JETSTREAM, Server, cluster, eventually, free_port};
+use nats_testkit::{Client, JETSTREAM, Server, cluster, eventually, free_port};
 use serde_json::json;
 
 /// A imports the service `help` and the pull subject of the consumer `S.c` from X.
@@ -162,7 +162,7 @@ fn an_mqtt_subscriber_does_not_lend_its_name_to_what_a_stream_publishes() {
     create(&mut client, "S", "s");
     create(&mut client, "T", "t");
     let mut mqtt = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
-    mqtt.set_read_timeout(Some(crate::kit::PATIENCE)).unwrap();
+    mqtt.set_read_timeout(Some(nats_testkit::PATIENCE)).unwrap();
     mqtt.write_all(b"\x10\x13\0\x04MQTT\x04\xc2\0\0\0\x01m\0\x01b\0\x01b").unwrap();
     mqtt.read_exact(&mut [0; 4]).unwrap();
     mqtt.write_all(b"\x82\x06\0\x01\0\x01s\0").unwrap();

@@ -1,8 +1,8 @@
 //! An account's imports cost other accounts neither a route, a thread nor their logins.
 
-use crate::kit::jwt::Key;
-use crate::kit::{Client, Server, eventually, free_port};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::Key;
+use nats_testkit::{Client, Server, eventually, free_port};
 use serde_json::json;
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
@@ -116,7 +116,7 @@ fn imports_from_missing_accounts_do_not_hold_up_other_logins() {
 
     let mut first = Client::open(server.port);
     first.send(format!("CONNECT {}\r\n", login(&importer)));
-    unknown.recv_timeout(crate::kit::PATIENCE).unwrap();
+    unknown.recv_timeout(nats_testkit::PATIENCE).unwrap();
     Client::connect(server.port, &login(&other));
 }
 
@@ -148,7 +148,7 @@ fn a_login_that_ends_early_leaves_no_account_half_loaded() {
     // The leaf node's time runs out while the resolver keeps the server waiting.
     let mut leaf = Client::open(leafs);
     leaf.send(format!("CONNECT {}\r\n", user(&importer)));
-    unknown.recv_timeout(crate::kit::PATIENCE).unwrap();
+    unknown.recv_timeout(nats_testkit::PATIENCE).unwrap();
     let mut client = Client::connect(server.port, &user(&exporter));
     let sid = client.subscribe("b");
     client.publish("a", "", "", "");
@@ -177,7 +177,7 @@ fn a_message_for_a_group_that_takes_none_does_not_circle() {
 
 #[test]
 fn an_imported_group_draws_only_the_messages_that_it_takes() {
-    let servers = crate::kit::cluster(
+    let servers = nats_testkit::cluster(
         2,
         "accounts {
             A { users: [{user: a, password: a}], imports: [{stream: {account: B, subject: 'foo.>'}}] }

@@ -1,6 +1,6 @@
 //! No key in a client's JSON has a meaning for the library that parses it.
 
-use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
+use nats_testkit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
 use serde_json::json;
 
 /// Left to itself, serde_json parses the string under this key as a further document.

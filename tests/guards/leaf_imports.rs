@@ -1,6 +1,6 @@
 //! A stream import gives neither account a hold on the other's leaf connections.
 
-use crate::kit::{PATIENCE, Server, free_port};
+use nats_testkit::{PATIENCE, Server, free_port};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;

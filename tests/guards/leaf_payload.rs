@@ -1,6 +1,6 @@
 //! A message that is too large does not close another account's leaf connection.
 
-use crate::kit::{Client, PATIENCE, Server, free_port};
+use nats_testkit::{Client, PATIENCE, Server, free_port};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;

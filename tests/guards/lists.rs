@@ -1,6 +1,6 @@
 //! A list that waits for other servers holds up no other request, and outlasts an election.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Streams and consumers whose leader lags behind the meta group.
 
-use crate::kit::{JETSTREAM, Server, cluster, eventually, free_port};
 use nats_server::raft::wire::PeerId;
+use nats_testkit::{JETSTREAM, Server, cluster, eventually, free_port};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};

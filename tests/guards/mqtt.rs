@@ -1,7 +1,6 @@
 //! MQTT clients are bound by the same permissions and limits as others.
 
 mod bystanders;
-mod client;
 mod copies;
 mod imports;
 mod publishers;
@@ -11,8 +10,8 @@ mod returning;
 mod subscriptions;
 mod topics;
 
-use crate::kit::{JETSTREAM, Server, eventually, free_port};
-use client::Mqtt;
+use nats_testkit::mqtt::{CLEAN, Mqtt, hello};
+use nats_testkit::{JETSTREAM, Server, eventually, free_port};
 use rustix::process::Signal;
 use std::ops::Deref;
 
@@ -58,7 +57,7 @@ impl Broker {
 
     /// A client with a clean session, of the user whose password is its name.
     fn device(&self, id: &str, user: &str) -> Mqtt {
-        Mqtt::connect(self.mqtt, &client::hello(client::CLEAN, id, &[], user))
+        Mqtt::connect(self.mqtt, &hello(CLEAN, id, &[], user))
     }
 }
 

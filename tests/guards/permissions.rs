@@ -1,6 +1,6 @@
 //! Permissions hold for the subject that a message ends up at.
 
-use crate::kit::{Client, PATIENCE, Server, eventually, free_port};
+use nats_testkit::{Client, PATIENCE, Server, eventually, free_port};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -288,7 +288,7 @@ fn denied_messages_cannot_flood_the_log() {
         client.flush();
     }
     let mut client = hub.server.client("l");
-    let log = crate::kit::eventually("the log says that it lacks lines", || {
+    let log = nats_testkit::eventually("the log says that it lacks lines", || {
         client.publish("secret.x", "", "", "");
         Some(hub.server.log()).filter(|log| log.contains("cause too many log lines"))
     });
@@ -316,7 +316,7 @@ fn a_delivery_into_a_stream_keeps_its_subject_unless_that_is_one_of_the_stream()
     let request = json!({"stream_name": "T", "config": {"deliver_subject": "ok.s"}});
     hub.owner.api_ok("CONSUMER.CREATE.T.c", &request);
     let expected = json!({"orders.1": 1, "ok.s": 1});
-    crate::kit::eventually("both are stored", || (hub.stored() == expected).then_some(()));
+    nats_testkit::eventually("both are stored", || (hub.stored() == expected).then_some(()));
 }
 
 #[test]

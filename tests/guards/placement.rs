@@ -1,6 +1,6 @@
 //! A cluster whose servers are all healthy can place streams on them.
 
-use crate::kit::{ACCOUNTS, JETSTREAM, cluster_of, eventually};
+use nats_testkit::{ACCOUNTS, JETSTREAM, cluster_of, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

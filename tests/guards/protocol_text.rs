@@ -1,6 +1,6 @@
 //! Text of a client never becomes protocol, and never closes a link between servers.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
 use serde_json::json;
 
 /// A client of A on the first server, and one on the second that gets all that A publishes.

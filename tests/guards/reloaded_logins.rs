@@ -1,6 +1,6 @@
 //! A connection that has yet to log in survives a reload, and the new configuration judges it.
 
-use crate::kit::{Client, Server, eventually};
+use nats_testkit::{Client, Server, eventually};
 use rustix::process::Signal;
 use serde_json::json;
 

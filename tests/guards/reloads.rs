@@ -1,8 +1,8 @@
 //! Imports that come and go with a reload.
 
-use crate::kit::jwt::Key;
-use crate::kit::{Client, Server, eventually};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::Key;
+use nats_testkit::{Client, Server, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;

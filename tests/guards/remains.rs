@@ -1,6 +1,6 @@
 //! What the server keeps after a connection has closed is small, however long its names were.
 
-use crate::kit::{Client, Server, eventually, free_port};
+use nats_testkit::{Client, Server, eventually, free_port};
 use serde_json::json;
 
 /// A server with these settings of the account A, and a leaf node in that account.

@@ -1,6 +1,6 @@
 //! An import that renames subjects stays within its export.
 
-use crate::kit::{Client, Server, cluster, eventually, free_port};
+use nats_testkit::{Client, Server, cluster, eventually, free_port};
 use serde_json::json;
 
 /// B exports `subject` as a `kind`, and A imports it as `to`.

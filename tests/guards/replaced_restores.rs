@@ -1,8 +1,8 @@
 //! A restore that ends after its stream was replaced or updated leaves that change alone.
 
-use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
 use nats_server::store::archive::{Entry, Writer};
 use nats_server::wire::s2;
+use nats_testkit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
 use serde_json::{Value, json};
 
 fn archive(messages: u64) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Replicas can read whatever a client has put into a stream or a consumer.
 
-use crate::json::{KEY, nested_documents};
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use super::json::{KEY, nested_documents};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! What one account makes a route's reader do neither closes that route nor stops others' groups.
 
-use crate::kit::{
+use nats_testkit::{
     ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, cluster_of, eventually,
     eventually_after, free_port,
 };

@@ -1,8 +1,8 @@
 //! Slow work of a stream holds up no route, and what waits for a stream counts against its account.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, cluster_of, eventually};
 use nats_server::store::archive::{Entry, Writer};
 use nats_server::wire::s2;
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, cluster_of, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

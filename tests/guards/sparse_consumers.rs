@@ -1,6 +1,6 @@
 //! A consumer of a few messages among many misses none, whatever changes while it reads.
 
-use crate::kit::{Client, JETSTREAM, Server};
+use nats_testkit::{Client, JETSTREAM, Server};
 use serde_json::json;
 
 fn expect(client: &mut Client, numbers: impl Iterator<Item = u32>) {

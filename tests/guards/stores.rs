@@ -1,8 +1,8 @@
 //! What a tenant does to its own streams' files, memory and Raft logs stays within its account.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use nats_server::store::archive::{Entry, Writer};
 use nats_server::wire::s2;
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use serde_json::{Value, json};
 
 #[track_caller]

@@ -1,8 +1,8 @@
 //! What the server answers to an account fits its connections and the routes that all share.
 
-use crate::kit::{ACCOUNTS, Client, Server, cluster, eventually, free_port};
 use nats_server::broker::hash::Seed;
 use nats_server::broker::{Account, Post, Posts};
+use nats_testkit::{ACCOUNTS, Client, Server, cluster, eventually, free_port};
 use rustix::process::Signal;
 use std::sync::Arc;
 

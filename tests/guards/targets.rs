@@ -1,6 +1,6 @@
 //! JetStream publishes for nobody to a subject that its `deny` names.
 
-use crate::kit::{Client, Server};
+use nats_testkit::{Client, Server};
 use serde_json::json;
 
 /// The user `u` of A is denied `secret.>`. A imports B's API and its messages on `out.>`.

@@ -1,8 +1,8 @@
 //! Scaling is no way around the limits of a tier.
 
-use crate::kit::jwt::Key;
-use crate::kit::{Client, JETSTREAM, Server, cluster, eventually};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::Key;
+use nats_testkit::{Client, JETSTREAM, Server, cluster, eventually};
 use serde_json::{Value, json};
 
 /// A cluster, and a client of an account that may have one stream and one consumer in R1 and in R3.

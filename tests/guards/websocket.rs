@@ -1,8 +1,8 @@
 //! Compressed WebSocket messages cause no panic.
 
-use crate::kit::{PATIENCE, Server, eventually, free_port};
 use flate2::Compression;
 use flate2::write::DeflateEncoder;
+use nats_testkit::{PATIENCE, Server, eventually, free_port};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 

@@ -1,6 +1,6 @@
 //! Memory does not grow with the product of an account's subscriptions and imports.
 
-use crate::kit::{Server, eventually};
+use nats_testkit::{Server, eventually};
 
 #[test]
 fn subscriptions_that_match_many_imports_take_little_memory() {
@@ -50,7 +50,7 @@ fn long_subjects_of_imports_do_not_fill_the_match_cache() {
 
 #[test]
 fn a_long_filter_of_connections_is_refused() {
-    let server = Server::start(crate::kit::ACCOUNTS);
+    let server = Server::start(nats_testkit::ACCOUNTS);
     let options = serde_json::json!({"filter_subject": "a.".repeat(400_000) + "a"}).to_string();
     let answer = server.client("a").request("$SYS.REQ.ACCOUNT.PING.CONNZ", "", options).json();
     assert!(answer["error"]["description"].as_str().unwrap().contains("longer than"), "{answer}");
@@ -77,9 +77,9 @@ fn the_tokens_that_an_import_adds_to_a_subscription_count() {
 
 #[test]
 fn the_tokens_of_long_patterns_are_limited_for_an_account() {
-    let server = Server::start(crate::kit::ACCOUNTS);
+    let server = Server::start(nats_testkit::ACCOUNTS);
     let long = |n: usize| format!("x{n}.{}*", "a.".repeat(2000));
-    let subscribes = |client: &mut crate::kit::Client, subject: &str| {
+    let subscribes = |client: &mut nats_testkit::Client, subject: &str| {
         client.errors.clear();
         client.subscribe(subject);
         client.flush();

@@ -1,6 +1,6 @@
 //! A stream that cannot write its files stops alone.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use serde_json::{Value, json};
 
 /// Puts a folder in the place of the stream's second block, and publishes until that is needed.

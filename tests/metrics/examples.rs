@@ -1,8 +1,8 @@
 //! The files in `examples/monitoring`, and the list in `docs/monitoring.md`.
 
-use crate::kit::eventually;
-use crate::scrape::Scrape;
-use crate::sites::{Links, add_consumer, cluster_with_backlog};
+use super::scrape::Scrape;
+use super::sites::{Links, add_consumer, cluster_with_backlog};
+use nats_testkit::eventually;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -17,7 +17,9 @@ const MANUAL: &str = include_str!("../../docs/monitoring.md");
 /// Runs promtool, which must succeed. Without it, the test is skipped.
 fn promtool(arguments: [&str; 2], file: &Path) {
     match Command::new("promtool").args(arguments).arg(file).output() {
-        Err(e) if e.kind() == ErrorKind::NotFound => crate::skips::skip("no promtool on the PATH"),
+        Err(e) if e.kind() == ErrorKind::NotFound => {
+            nats_testkit::skips::skip("no promtool on the PATH")
+        }
         ran => {
             let ran = ran.unwrap();
             let said = [ran.stdout, ran.stderr].concat();
@@ -37,7 +39,7 @@ fn every_alert_fires_when_it_should() {
     for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(ALERT_TESTS.contains(&format!("alertname=\"{alert}\"")), "{alert} has no test");
     }
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/monitoring/alerts_test.yml");
+    let tests = nats_testkit::root().join("examples/monitoring/alerts_test.yml");
     promtool(["test", "rules"], &tests);
 }
 

@@ -1,10 +1,10 @@
 //! The names and labels of prometheus-nats-exporter.
 
-use crate::kit::jwt::Key;
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, eventually};
-use crate::scrape::{Scrape, fetch};
-use crate::sites::{Links, add_consumer, cluster_with_backlog};
+use super::scrape::{Scrape, fetch};
+use super::sites::{Links, add_consumer, cluster_with_backlog};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::Key;
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, eventually};
 use serde_json::json;
 
 #[test]

@@ -1,9 +1,9 @@
 //! This server's own names.
 
-use crate::kit::{ACCOUNTS, JETSTREAM, Server, eventually};
-use crate::mqtt::{QOS1, RETAIN};
-use crate::scrape::Scrape;
-use crate::sites::{Links, add_consumer, cluster_with_backlog, publish};
+use super::scrape::Scrape;
+use super::sites::{Links, add_consumer, cluster_with_backlog, publish};
+use nats_testkit::mqtt::{QOS1, RETAIN};
+use nats_testkit::{ACCOUNTS, JETSTREAM, Server, eventually};
 use serde_json::{Value, json};
 
 #[test]

@@ -1,8 +1,8 @@
 //! The histograms.
 
-use crate::kit::{ACCOUNTS, Server, eventually};
-use crate::scrape::Scrape;
-use crate::sites::{cluster_with_backlog, publish};
+use super::scrape::Scrape;
+use super::sites::{cluster_with_backlog, publish};
+use nats_testkit::{ACCOUNTS, Server, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! One answer of `/metrics`.
 
-use crate::kit::{PATIENCE, Server};
+use nats_testkit::{PATIENCE, Server};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;

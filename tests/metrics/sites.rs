@@ -1,8 +1,8 @@
 //! Servers with something to report.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
-use crate::mqtt::{self, Mqtt};
-use crate::scrape::Scrape;
+use super::scrape::Scrape;
+use nats_testkit::mqtt::{self, Mqtt};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
 use serde_json::{Value, json};
 
 pub fn add_consumer(client: &mut Client, name: &str, mut config: Value) {

@@ -1,8 +1,8 @@
 //! A blocking client of either version that checks nothing that it sends.
 
-use crate::Broker;
-use crate::kit::PATIENCE;
-use crate::packets::*;
+use super::Broker;
+use nats_testkit::PATIENCE;
+use nats_testkit::mqtt::packets::*;
 use std::collections::VecDeque;
 use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;

@@ -1,9 +1,9 @@
 //! Sessions, wills and shared subscriptions across the servers of a cluster.
 
-use crate::client::Hello;
-use crate::kit::{JETSTREAM, cluster, eventually, eventually_after};
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::Hello;
+use super::{Broker, USERS};
+use nats_testkit::mqtt::packets::*;
+use nats_testkit::{JETSTREAM, cluster, eventually, eventually_after};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
@@ -13,7 +13,7 @@ fn brokers() -> Vec<Broker> {
         3,
         &format!("{JETSTREAM}mqtt {{ listen: '127.0.0.1:-1', ack_wait: '1h' }}\n{USERS}"),
     );
-    let broker = |server: crate::kit::Server| {
+    let broker = |server: nats_testkit::Server| {
         let mqtt = server.get("/varz")["mqtt"]["port"].as_u64().unwrap().try_into().unwrap();
         let broker = Broker { server, mqtt };
         eventually("the streams are there", || {

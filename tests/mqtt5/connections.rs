@@ -1,9 +1,9 @@
 //! CONNECT, CONNACK, and the reasons why a connection ends.
 
-use crate::client::Hello;
-use crate::kit::eventually;
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::Hello;
+use super::{Broker, USERS};
+use nats_testkit::eventually;
+use nats_testkit::mqtt::packets::*;
 use rustix::process::Signal;
 
 #[test]

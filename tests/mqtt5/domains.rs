@@ -1,9 +1,9 @@
 //! A hub and a leaf node that both have MQTT streams of their own.
 
-use crate::client::{Hello, Mqtt};
-use crate::kit::{Server, eventually, free_port};
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::{Hello, Mqtt};
+use super::{Broker, USERS};
+use nats_testkit::mqtt::packets::*;
+use nats_testkit::{Server, eventually, free_port};
 
 fn start(name: &str, domain: &str, leafnodes: &str) -> Broker {
     let mqtt = free_port();

@@ -1,10 +1,10 @@
 //! What NATS clients write into the headers and records of MQTT 5.
 
-use crate::client::Hello;
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::Hello;
+use super::{Broker, USERS};
 use data_encoding::BASE64;
 use nats_server::model::short_hash;
+use nats_testkit::mqtt::packets::*;
 use serde_json::json;
 
 const WILL: &str = "NATS/1.0\r\nNmqtt-Will: 0\r\nNmqtt-User: \r\n\r\n";
@@ -90,7 +90,7 @@ fn a_record_gives_no_subscription_that_its_user_may_not_have() {
 
 #[test]
 fn accounts_share_no_group_and_no_answer() {
-    let broker = Broker::with("", crate::kit::ACCOUNTS);
+    let broker = Broker::with("", nats_testkit::ACCOUNTS);
     let [mut a, mut b] =
         ["a", "b"].map(|user| Hello::new("same").user(user, user).connect(&broker));
     for client in [&mut a, &mut b] {

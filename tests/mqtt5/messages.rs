@@ -1,9 +1,9 @@
 //! The properties of messages, between MQTT and NATS clients.
 
-use crate::client::Hello;
-use crate::kit::eventually;
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::Hello;
+use super::{Broker, USERS};
+use nats_testkit::eventually;
+use nats_testkit::mqtt::packets::*;
 
 #[test]
 fn properties_arrive_unchanged_on_every_path() {

@@ -1,11 +1,11 @@
 //! Wills and the order of messages while JetStream does not answer. The tests take its subjects
 //! away, and play the other server of a cluster.
 
-use crate::client::{Hello, Mqtt};
-use crate::kit::{Client, eventually};
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::{Hello, Mqtt};
+use super::{Broker, USERS};
 use nats_server::model::short_hash;
+use nats_testkit::mqtt::packets::*;
+use nats_testkit::{Client, eventually};
 use serde_json::{Value, json};
 
 fn set_subject(nats: &mut Client, stream: &str, subject: &str) {

@@ -1,9 +1,9 @@
 //! Many messages of one publisher in flight, and exactly one delivery of each.
 
-use crate::client::Hello;
-use crate::kit::eventually;
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::Hello;
+use super::{Broker, USERS};
+use nats_testkit::eventually;
+use nats_testkit::mqtt::packets::*;
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! Requests between MQTT and NATS clients.
 
-use crate::Broker;
-use crate::client::Hello;
-use crate::packets::*;
+use super::Broker;
+use super::client::Hello;
+use nats_testkit::mqtt::packets::*;
 
 fn request(topic: &str, response: &str, qos: u8) -> Message {
     Message::new(topic, "ask", qos)

@@ -1,10 +1,10 @@
 //! The expiry of sessions, and wills.
 
-use crate::client::{Hello, Mqtt};
-use crate::kit::eventually;
-use crate::kit::jwt::{Key, claims_of};
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::{Hello, Mqtt};
+use super::{Broker, USERS};
+use nats_testkit::eventually;
+use nats_testkit::jwt::{Key, claims_of};
+use nats_testkit::mqtt::packets::*;
 use serde_json::json;
 
 fn will(delay: u32) -> Message {
@@ -313,7 +313,7 @@ fn beside_an_auth_callout_a_removed_user_loses_its_retained_message() {
     assert_eq!(writer.post(&Message::new("a", "kept", 1).retained()), 0);
     broker.await_retained("a", true);
     let mqtt = format!("mqtt {{ listen: 127.0.0.1:{} }}", broker.mqtt);
-    broker.configure(&format!("{}{mqtt}\n{}", crate::kit::JETSTREAM, config("")));
+    broker.configure(&format!("{}{mqtt}\n{}", nats_testkit::JETSTREAM, config("")));
     broker.signal(rustix::process::Signal::HUP);
     broker.await_retained("a", false);
 }

@@ -1,8 +1,8 @@
 //! Shared subscriptions.
 
-use crate::client::{Hello, Mqtt};
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::{Hello, Mqtt};
+use super::{Broker, USERS};
+use nats_testkit::mqtt::packets::*;
 use serde_json::json;
 
 fn member(broker: &Broker, hello: Hello, filter: &str, qos: u8) -> Mqtt {
@@ -25,7 +25,7 @@ fn each_group_gets_a_message_once() {
     nats.flush();
     writer.is_quiet();
     let mut counts = [0; 4];
-    crate::kit::eventually("all has come", || {
+    nats_testkit::eventually("all has come", || {
         counts
             .iter_mut()
             .zip(&mut members)

@@ -1,8 +1,8 @@
 //! Topic filters, and the options and identifiers of subscriptions.
 
-use crate::client::Hello;
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::Hello;
+use super::{Broker, USERS};
+use nats_testkit::mqtt::packets::*;
 use std::collections::HashSet;
 
 const NO_LOCAL: u8 = 4;

@@ -1,8 +1,8 @@
 //! The queue and the window of a session, in both versions.
 
-use crate::client::{Hello, Mqtt};
-use crate::packets::*;
-use crate::{Broker, USERS};
+use super::client::{Hello, Mqtt};
+use super::{Broker, USERS};
+use nats_testkit::mqtt::packets::*;
 
 fn seen(message: Message) -> (String, u16, bool) {
     (message.payload, message.id, message.dup)

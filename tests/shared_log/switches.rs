@@ -12,7 +12,7 @@ const HISTORY: &str = "/SYS/_js_/_meta_/history.idx";
 impl Machine {
     fn of_upstream(set: &str) -> Self {
         let machine = Self { always_synced: true, ..Self::default() };
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/golden/raft").join(set);
+        let root = nats_testkit::root().join("conformance/golden/raft").join(set);
         nats_server::base::fs::copy_tree(&OsFs, &root, &machine.fs, Path::new(GROUPS)).unwrap();
         machine.fs.write(Path::new(HISTORY), b"a history", 0).unwrap();
         machine.fs.sync_tree(Path::new("/")).unwrap();

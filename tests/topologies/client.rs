@@ -1,6 +1,6 @@
 //! A client that reads what has arrived, without waiting.
 
-use crate::topology::CLIENT_PORT;
+use super::topology::CLIENT_PORT;
 
 use nats_server::base::Env;
 use nats_server::base::net::Stream;

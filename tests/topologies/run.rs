@@ -1,9 +1,9 @@
 //! Runs one topology: subscribers come and go, a reload changes the imports, and after each change
 //! every client publishes to every subject.
 
-use crate::client::{Client, NO_RESPONDERS};
-use crate::model::{self, ACCOUNTS, Import, Place, Places};
-use crate::topology::{Topology, below};
+use super::client::{Client, NO_RESPONDERS};
+use super::model::{self, ACCOUNTS, Import, Place, Places};
+use super::topology::{Topology, below};
 use nats_server::Server;
 use nats_server::base::fs::MemFs;
 use nats_server::base::{Env, Rng};

@@ -4,7 +4,7 @@
 //! each other. A site of leaf nodes either has all accounts and imports, as its hub does, or some
 //! accounts and no imports.
 
-use crate::model::{ACCOUNTS, Import, Kind, offers};
+use super::model::{ACCOUNTS, Import, Kind, offers};
 use nats_server::base::Rng;
 use std::fmt::Write;
 use std::ops::Range;

@@ -1,9 +1,9 @@
 //! The limits in the tags of JWTs, and in those of an auth callout's response.
 
 use super::{accounts, overdraw, paused, reload};
-use crate::kit::jwt::{Key, claims_of};
-use crate::kit::{Client, Server, eventually};
 use nats_server::auth::nkey::Kind;
+use nats_testkit::jwt::{Key, claims_of};
+use nats_testkit::{Client, Server, eventually};
 use serde_json::{Value, json};
 
 /// [`super::TRICKLE`] as tags, beside one that is none of its business.

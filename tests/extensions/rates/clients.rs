@@ -1,9 +1,9 @@
 //! The limits of connections, users and accounts in the configuration.
 
-use super::mqtt::{self, Mqtt};
 use super::{TRICKLE, accounts, assert_bounded, large, overdraw, paused, reload};
-use crate::kit::{Client, JETSTREAM, Server, eventually, free_port};
-use crate::metric;
+use crate::extensions::metric;
+use nats_testkit::mqtt::{self, Mqtt};
+use nats_testkit::{Client, JETSTREAM, Server, eventually, free_port};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;

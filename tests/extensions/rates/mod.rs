@@ -4,13 +4,10 @@
 
 mod claims;
 mod clients;
-#[allow(dead_code)]
-#[path = "../../guards/mqtt/client.rs"]
-mod mqtt;
 mod servers;
 mod streams;
 
-use crate::kit::{Client, Server, eventually};
+use nats_testkit::{Client, Server, eventually};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Instant;

@@ -1,10 +1,10 @@
 //! The limits of users and accounts where servers are connected.
 
 use super::{TRICKLE, accounts, overdraw, paused, reload};
-use crate::kit::{Server, cluster_of, eventually, free_port};
+use nats_testkit::{Server, cluster_of, eventually, free_port};
 
 /// Subscribes to `waits` on one server, and waits until messages from the other arrive there.
-fn listen(to: &Server, from: &Server) -> (crate::kit::Client, u32) {
+fn listen(to: &Server, from: &Server) -> (nats_testkit::Client, u32) {
     let (mut reader, mut writer) = (to.client("a2"), from.client("a2"));
     let (sid, probe) = (reader.subscribe("waits"), reader.subscribe("probe"));
     eventually("the interest is known", || {

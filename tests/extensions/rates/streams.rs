@@ -1,8 +1,8 @@
 //! The limits in the metadata of streams.
 
 use super::{assert_bounded, large};
-use crate::kit::{Client, Server, cluster, eventually};
-use crate::{config, leader_in, metric, oracle};
+use crate::extensions::{config, leader_in, metric};
+use nats_testkit::{Client, Server, cluster, eventually, oracle};
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -162,7 +162,7 @@ fn the_next_leader_has_the_limit() {
     // A server may lead a moment before it takes messages.
     eventually("a message is refused", || {
         client.publish("s", &inbox, "", large());
-        let is_refusal = |ack: &crate::kit::Message| {
+        let is_refusal = |ack: &nats_testkit::Message| {
             !ack.body.is_empty() && ack.json()["error"]["err_code"] == TOO_MANY
         };
         client.drain(sid).iter().any(is_refusal).then_some(())

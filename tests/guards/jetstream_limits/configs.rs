@@ -1,7 +1,7 @@
 //! Names, subjects and lists in configurations.
 
 use super::*;
-use crate::kit::cluster;
+use nats_testkit::cluster;
 
 fn refuses_bad_streams(client: &mut Client) {
     stream(client, "S", json!({}));

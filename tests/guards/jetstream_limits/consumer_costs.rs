@@ -1,7 +1,7 @@
 //! What consumers cost the meta group, the memory and the log has bounds.
 
 use super::*;
-use crate::kit::{cluster, eventually};
+use nats_testkit::{cluster, eventually};
 use rustix::process::Signal;
 
 fn index_of(name: &Value) -> usize {

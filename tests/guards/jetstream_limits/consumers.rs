@@ -1,7 +1,7 @@
 //! `max_consumers` and `max_ack_pending`.
 
 use super::*;
-use crate::kit::{cluster, eventually};
+use nats_testkit::{cluster, eventually};
 
 const LIMITS: &str = "max_consumers: 2, max_ack_pending: 10";
 
@@ -86,7 +86,7 @@ fn a_restore_keeps_the_limits() {
 
 #[test]
 fn a_reset_to_a_sequence_that_cannot_be_saved_is_refused() {
-    let server = Server::start(&format!("{JETSTREAM}{}", crate::kit::ACCOUNTS));
+    let server = Server::start(&format!("{JETSTREAM}{}", nats_testkit::ACCOUNTS));
     let mut client = server.client("a");
     client.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
     let request = json!({"stream_name": "S", "config": {"durable_name": "c"}});

@@ -1,7 +1,7 @@
 //! No account stops a Raft group, or makes the servers of a cluster unhealthy.
 
 use super::*;
-use crate::kit::{PATIENCE, cluster, eventually};
+use nats_testkit::{PATIENCE, cluster, eventually};
 use std::time::Instant;
 
 fn assert_healthy(servers: &[Server]) {

@@ -1,7 +1,7 @@
 //! What a replicated stream has proposed and not yet stored counts against limits.
 
 use super::*;
-use crate::kit::{cluster, eventually};
+use nats_testkit::{cluster, eventually};
 use rustix::process::Signal;
 
 const LIMIT: u64 = 64 << 10;

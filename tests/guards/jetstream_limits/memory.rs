@@ -1,7 +1,7 @@
 //! Small requests that ask for much memory.
 
 use super::*;
-use crate::kit::eventually;
+use nats_testkit::eventually;
 
 /// More than a server needs for any of these tests, in MiB.
 const PEAK: u64 = 250;

@@ -10,7 +10,7 @@ mod memory;
 mod overhead;
 mod time;
 
-use crate::kit::{Client, JETSTREAM, Server};
+use nats_testkit::{Client, JETSTREAM, Server};
 use serde_json::{Value, json};
 
 /// The account A with these JetStream limits, B without any, and the system account.

@@ -1,7 +1,7 @@
 //! An account's storage limits also bound the memory that its reported usage leaves out.
 
 use super::*;
-use crate::kit::{cluster, eventually};
+use nats_testkit::{cluster, eventually};
 
 #[test]
 fn new_subjects_end_at_the_storage_limits() {

@@ -57,7 +57,7 @@ fn a_full_queue_of_pulls_refuses_more_without_a_search() {
     }
     // Behind so many others, a pull that is gone still makes room, and one that expires ends.
     client.send(format!("UNSUB {sid}\r\n"));
-    crate::kit::eventually("a pull is accepted and expires", || {
+    nats_testkit::eventually("a pull is accepted and expires", || {
         let answer = client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", r#"{"expires":1000000}"#);
         answer.headers.contains("408").then_some(())
     });

@@ -1,8 +1,8 @@
 //! What takes long for the MQTT clients of one account leaves threads for other accounts.
 
 use super::Broker;
-use super::client::{QOS0, RETAIN, packet, text};
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, cluster_of, eventually, free_port};
+use nats_testkit::mqtt::{QOS0, RETAIN, packet, text};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, cluster_of, eventually, free_port};
 use serde_json::json;
 
 /// The number of the server's network threads.

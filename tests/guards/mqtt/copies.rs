@@ -1,7 +1,7 @@
 //! The subjects under which the server passes on the messages of topics.
 
-use super::client::{QOS1, QOS2, RETAIN};
 use super::{Broker, USERS};
+use nats_testkit::mqtt::{QOS1, QOS2, RETAIN};
 
 #[test]
 fn a_nats_user_stores_no_message_for_a_denied_topic() {

@@ -1,8 +1,8 @@
 //! MQTT in two accounts, one of which imports the other's internal subjects.
 
 use super::Broker;
-use super::client::{Mqtt, QOS1, hello};
 use nats_server::model::short_hash;
+use nats_testkit::mqtt::{Mqtt, QOS1, hello};
 use serde_json::json;
 
 fn importing(subject: &str) -> Broker {

@@ -1,7 +1,7 @@
 //! Messages that the server publishes or keeps for a client.
 
-use super::client::{CLEAN, Mqtt, QOS1, QOS2, RETAIN, hello};
 use super::{Broker, USERS};
+use nats_testkit::mqtt::{CLEAN, Mqtt, QOS1, QOS2, RETAIN, hello};
 use serde_json::json;
 
 #[test]

@@ -1,7 +1,7 @@
 //! What packets cost the server.
 
 use super::Broker;
-use super::client::{QOS0, packet, text};
+use nats_testkit::mqtt::{QOS0, packet, text};
 use serde_json::json;
 
 #[test]

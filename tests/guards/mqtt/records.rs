@@ -1,8 +1,8 @@
 //! What clients write into the streams of MQTT.
 
-use super::client::{Mqtt, QOS1, QOS2, RETAIN, hello};
 use super::{Broker, USERS};
 use nats_server::model::short_hash;
+use nats_testkit::mqtt::{Mqtt, QOS1, QOS2, RETAIN, hello};
 use serde_json::{Value, json};
 
 /// Stores a session for the client id `device`, and continues it as `user`.
@@ -118,7 +118,7 @@ fn skipped_retained_messages_are_logged_within_the_budget() {
     writer.publish(QOS1 | RETAIN, "last", "kept");
     broker.await_retained("last", true);
     let lines = || broker.log().matches("Skipping retained message").count();
-    crate::kit::eventually("the budget is used up", || (lines() >= 10_000).then_some(()));
+    nats_testkit::eventually("the budget is used up", || (lines() >= 10_000).then_some(()));
     assert!(lines() < COUNT - 1000);
 }
 
@@ -184,7 +184,7 @@ fn the_index_of_retained_messages_stays_within_the_storage_limit() {
         writer.publish(QOS1 | RETAIN, &format!("{n}/{long}"), "old");
     }
     writer.publish(QOS1 | RETAIN, "last", "kept");
-    crate::kit::eventually("the index was emptied", || {
+    nats_testkit::eventually("the index was emptied", || {
         broker.log().contains("reading the stream anew").then_some(())
     });
     let mut reader = broker.device("reader", "all");

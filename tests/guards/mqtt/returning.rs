@@ -1,7 +1,7 @@
 //! What a session loads again when its client returns.
 
 use super::Broker;
-use super::client::{Mqtt, QOS1, RETAIN, hello, packet, text};
+use nats_testkit::mqtt::{Mqtt, QOS1, RETAIN, hello, packet, text};
 use serde_json::Value;
 
 fn connect(broker: &Broker) -> Mqtt {

@@ -1,8 +1,8 @@
 //! What subscriptions cost the server.
 
-use super::client::{Mqtt, QOS0, QOS1, RETAIN, hello, packet};
 use super::{Broker, USERS};
-use crate::kit::eventually;
+use nats_testkit::eventually;
+use nats_testkit::mqtt::{Mqtt, QOS0, QOS1, RETAIN, hello, packet};
 
 #[test]
 fn retained_messages_count_before_they_are_copied() {

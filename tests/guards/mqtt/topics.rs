@@ -1,7 +1,7 @@
 //! Topics, filters and client ids on their way to subjects, and back.
 
-use super::client::{CLEAN, DUP, Mqtt, QOS0, QOS1, QOS2, hello};
 use super::{Broker, USERS};
+use nats_testkit::mqtt::{CLEAN, DUP, Mqtt, QOS0, QOS1, QOS2, hello};
 use serde_json::json;
 
 #[test]

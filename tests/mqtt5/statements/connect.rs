@@ -1,8 +1,8 @@
 //! CONNECT, CONNACK and DISCONNECT.
 
 use super::*;
-use crate::USERS;
-use crate::client::Hello;
+use crate::mqtt5::USERS;
+use crate::mqtt5::client::Hello;
 
 const ASSIGNED_ID: u8 = 0x12;
 

@@ -1,7 +1,7 @@
 //! The steps of each QoS, the order of messages, and flow control.
 
 use super::*;
-use crate::client::Hello;
+use crate::mqtt5::client::Hello;
 use std::collections::BTreeSet;
 
 #[test]

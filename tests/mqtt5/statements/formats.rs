@@ -1,7 +1,7 @@
 //! The encoding of packets, and the refusal of those that break it.
 
 use super::*;
-use crate::client::Hello;
+use crate::mqtt5::client::Hello;
 
 const MALFORMED: u8 = 0x81;
 const PROTOCOL_ERROR: u8 = 0x82;

@@ -21,9 +21,9 @@ mod topics;
 mod websocket;
 mod wills;
 
-use crate::Broker;
-use crate::client::Mqtt;
-use crate::packets::*;
+use crate::mqtt5::Broker;
+use crate::mqtt5::client::Mqtt;
+use nats_testkit::mqtt::packets::*;
 
 const CLEAN: u8 = 0x02;
 const PINGREQ: &[u8] = b"\xc0\0";

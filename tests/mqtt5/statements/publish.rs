@@ -1,8 +1,8 @@
 //! PUBLISH.
 
 use super::*;
-use crate::client::Hello;
-use crate::kit::eventually;
+use crate::mqtt5::client::Hello;
+use nats_testkit::eventually;
 
 #[test]
 fn only_a_message_with_the_retain_flag_changes_what_is_retained() {

@@ -1,7 +1,7 @@
 //! SUBSCRIBE and UNSUBSCRIBE.
 
 use super::*;
-use crate::client::Hello;
+use crate::mqtt5::client::Hello;
 
 const IF_NEW: u8 = 0x10;
 

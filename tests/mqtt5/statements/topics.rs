@@ -1,7 +1,7 @@
 //! Which filters match which topics, and shared subscriptions.
 
 use super::*;
-use crate::USERS;
+use crate::mqtt5::USERS;
 
 /// Checks which of the topics each filter gets: live, from a consumer, and retained.
 fn check_matches(topics: &[&str], filters: &[(&str, &[&str])]) {

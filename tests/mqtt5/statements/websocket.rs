@@ -1,7 +1,7 @@
 //! MQTT over WebSocket.
 
 use super::*;
-use crate::kit::{PATIENCE, free_port};
+use nats_testkit::{PATIENCE, free_port};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 

@@ -1,7 +1,7 @@
 //! The will of a CONNECT.
 
 use super::*;
-use crate::client::Hello;
+use crate::mqtt5::client::Hello;
 
 #[test]
 fn a_will_is_published_once_as_the_connect_describes_it() {

@@ -1,7 +1,5 @@
 //! The log that all Raft groups share, on a disk that crashes at every operation and flips bits.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 mod records;
 mod switches;
 

@@ -1,8 +1,6 @@
 //! A replica that fails serves nobody and says so, and the rest of its cluster goes on. Planned
 //! work does not look like a failure. Three servers run in virtual time.
 
-#![allow(clippy::unwrap_used)]
-
 mod backlogs;
 mod failover;
 mod mqtt;

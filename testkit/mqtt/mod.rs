@@ -1,6 +1,8 @@
 //! A blocking MQTT client that checks nothing that it sends.
 
-use crate::kit::PATIENCE;
+pub mod packets;
+
+use crate::PATIENCE;
 use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 

@@ -1,17 +1,15 @@
 //! Simulates Raft groups: members, their disks and the network between them, all from one seed.
 //!
 //! ```text
-//! cargo test --test raft_sim                          1,000 seeds
-//! RAFT_SIM_SEEDS=100000 cargo test --test raft_sim    more of them
-//! RAFT_SIM_SEED=17 cargo test --test raft_sim         one, with its trace
+//! cargo test --test library raft_sim                          1,000 seeds
+//! RAFT_SIM_SEEDS=100000 cargo test --test library raft_sim    more of them
+//! RAFT_SIM_SEED=17 cargo test --test library raft_sim         one, with its trace
 //! ```
 //!
 //! For a minute of simulated time, messages are lost, delayed, doubled and reordered, and members
 //! are cut off, paused, killed and restarted. A minority of the disks loses what was not synced, or
 //! is damaged. Then the faults end, and the group must make progress. `checks` lists what must hold
 //! all the time. A seed that fails is run again with its trace.
-
-#![allow(clippy::disallowed_methods)]
 
 mod checks;
 mod cluster;

@@ -1,6 +1,6 @@
 //! A server process with a directory of its own. Dropping it kills the process.
 
-use super::{Client, PATIENCE, eventually};
+use super::{Client, PATIENCE, eventually, server_binary};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use std::fs::{self, File};
@@ -49,6 +49,8 @@ impl Server {
 
     /// A server that is configured but not running.
     pub fn stopped(name: &str, config: &str) -> Self {
+        // This may build the server, which no deadline of the test should count.
+        server_binary();
         let (port, http, dir) = (free_port(), free_port(), TempDir::new().unwrap());
         let name = name.to_owned();
         let server = Self { port, http, open_files: None, program: None, name, dir, process: None };
@@ -64,17 +66,12 @@ impl Server {
         fs::write(self.path("server.conf"), format!("{head}\n{config}\n")).unwrap();
     }
 
-    /// The program under test.
-    pub fn binary() -> String {
-        std::env::var("GUARDS_BINARY").unwrap_or(env!("CARGO_BIN_EXE_nats-server").to_owned())
-    }
-
     /// The command that starts this server.
     pub fn command(&self) -> Command {
         let limit = self.open_files.map_or(String::new(), |files| format!("ulimit -n {files} && "));
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{limit}exec \"$0\" -c server.conf")]);
-        command.arg(self.program.clone().unwrap_or_else(|| Self::binary().into()));
+        command.arg(self.program.clone().unwrap_or_else(|| server_binary().into()));
         command.current_dir(self.dir.path());
         if self.path(CLOCK_OFFSET).exists() {
             command.env("NATS_TEST_CLOCK_OFFSET_FILE", CLOCK_OFFSET);

@@ -1,11 +1,8 @@
 //! Tests that lack a program say so here. `cargo test` hides what a passing test prints, so they
 //! write to a file, which `tests/what_was_skipped.rs` prints at the end of the run.
 
-// Each test program uses a part of this.
-#![allow(dead_code)]
-
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Whether `CONFORMANCE_REQUIRE` turns a skipped test into a failed one.
 pub fn are_forbidden() -> bool {
@@ -22,7 +19,7 @@ pub fn skip(reason: &str) {
 pub fn note(reason: &str) {
     let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     let thread = std::thread::current();
-    let test = format!("{}::{}", env!("CARGO_CRATE_NAME"), thread.name().unwrap_or_default());
+    let test = thread.name().unwrap_or_default();
     // Not `eprintln!`, which the test runner captures.
     let _ = std::io::stderr().write_all(format!("skipped {test}: {reason}\n").as_bytes());
     let file = std::fs::File::options().create(true).append(true).open(tests_file());
@@ -47,7 +44,5 @@ fn file_of_this_run(name: &str) -> PathBuf {
     let cargo = std::os::unix::process::parent_id();
     let stat = std::fs::read_to_string(format!("/proc/{cargo}/stat")).unwrap_or_default();
     let started = stat.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(19));
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    std::fs::create_dir_all(folder).expect("the build folder is writable");
-    folder.join(format!("{name}-{cargo}-{}", started.unwrap_or_default()))
+    crate::scratch().join(format!("{name}-{cargo}-{}", started.unwrap_or_default()))
 }

@@ -1,17 +1,6 @@
 //! The extensions of JetStream (`docs/extensions.md`), shown on server processes. Upstream's server
 //! takes part where it shares a store or a cluster with ours.
 
-// The tests stand outside the server: they drive processes, files and sockets of their own.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-#[path = "../guards/kit/mod.rs"]
-mod kit;
-#[allow(dead_code)]
-#[path = "../oracle/mod.rs"]
-mod oracle;
-#[path = "../skips/mod.rs"]
-mod skips;
-
 mod keys;
 mod letters;
 mod order;
@@ -19,7 +8,7 @@ mod rates;
 mod scene;
 mod upstream;
 
-use kit::{ACCOUNTS, JETSTREAM, Server};
+use nats_testkit::{ACCOUNTS, JETSTREAM, Server};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;

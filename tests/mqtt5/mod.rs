@@ -1,12 +1,6 @@
 //! MQTT 5, and what MQTT 3.1.1 shares with it, shown on server processes. Upstream has no MQTT 5,
 //! so these tests have no oracle.
 
-// The tests stand outside the server: they drive processes, files and sockets of their own.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-#[path = "../guards/kit/mod.rs"]
-mod kit;
-
 mod client;
 mod clusters;
 mod connections;
@@ -14,7 +8,6 @@ mod domains;
 mod forgery;
 mod messages;
 mod outages;
-mod packets;
 mod qos2;
 mod requests;
 mod sessions;
@@ -24,7 +17,7 @@ mod subscriptions;
 mod window;
 
 use client::{Hello, Mqtt};
-use kit::{JETSTREAM, Server, eventually, free_port};
+use nats_testkit::{JETSTREAM, Server, eventually, free_port};
 use serde_json::{Value, json};
 use std::ops::{Deref, DerefMut};
 

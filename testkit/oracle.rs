@@ -13,16 +13,16 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The oracle's binary from `$NATS_SERVER_UPSTREAM`. Without one, the test is skipped.
 pub fn binary() -> Option<PathBuf> {
-    let path = std::env::var_os("NATS_SERVER_UPSTREAM").filter(|path| !path.is_empty());
+    let path = crate::paths::path_in("NATS_SERVER_UPSTREAM");
     if path.is_none() {
         crate::skips::skip("no oracle: NATS_SERVER_UPSTREAM is not set");
     }
-    path.map(PathBuf::from)
+    path
 }
 
 /// An empty folder for a test.
 pub fn folder(name: &str) -> PathBuf {
-    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let root = crate::scratch().join(name);
     let _ = std::fs::remove_dir_all(&root);
     std::fs::create_dir_all(&root).unwrap();
     root

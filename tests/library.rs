@@ -1,0 +1,16 @@
+//! The tests that need no other process. `cargo test --test library tidy::` runs one suite.
+
+// The tests stand outside the server: they use files and threads of their own.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
+
+mod auth_hooks;
+mod determinism;
+mod failed_replicas;
+mod fuzz_regressions;
+mod golden;
+mod raft_log;
+mod raft_sim;
+mod shared_log;
+mod sim_world;
+mod tidy;
+mod topologies;

@@ -1,0 +1,8 @@
+//! `/metrics` of server processes, and the alert rules and the dashboard in `examples/monitoring`.
+
+mod examples;
+mod exporter;
+mod figures;
+mod latencies;
+mod scrape;
+mod sites;

@@ -1,0 +1,19 @@
+//! The tests that drive server processes. `cargo test --test server guards::` runs one suite.
+//!
+//! `CONFORMANCE_BINARY` names another build of this server, for example to see a test fail without
+//! its fix.
+
+// The tests stand outside the server: they drive processes, files and sockets of their own.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
+
+mod configuration;
+mod console;
+mod extensions;
+mod guards;
+mod manual;
+mod metrics;
+mod mqtt5;
+mod store_archive;
+mod store_commands;
+mod store_files;
+mod store_load;
