@@ -22,14 +22,14 @@ impl Backup {
         let mut chunks = Vec::new();
         loop {
             let chunk = receiver.next(sid, sim.now() + 3 * SECOND).await?;
-            if chunk.payload.is_empty() {
+            if chunk.body.is_empty() {
                 let is_whole = !chunk.is_status() || chunk.headers.starts_with("NATS/1.0 204");
                 return is_whole.then_some(Self { description, chunks });
             }
             if !chunk.reply.is_empty() {
                 receiver.publish(&chunk.reply, "", "", b"").await?;
             }
-            chunks.push(chunk.payload);
+            chunks.push(chunk.body);
         }
     }
 

@@ -3,28 +3,13 @@
 use crate::context::{SECOND, Sim, TICK};
 use crate::node::{CLIENT_PORT, Node};
 use nats_server::base::net::Stream;
+use nats_testkit::nats::{self, Decoder, Message, Operation};
 use serde_json::{Value, json};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The subscription for all responses.
 const RESPONSES: u64 = 0;
-
-#[derive(Debug)]
-pub struct Message {
-    pub subject: String,
-    sid: u64,
-    pub reply: String,
-    pub headers: String,
-    pub payload: Vec<u8>,
-}
-
-impl Message {
-    /// Whether this is a status such as "no responders", and no message.
-    pub fn is_status(&self) -> bool {
-        self.headers.starts_with("NATS/1.0 ")
-    }
-}
 
 /// Why a request to JetStream did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +28,7 @@ pub struct Client {
     /// A leaf node may take minutes to notice that its hub is cut off.
     pub avoids_leaf: bool,
     stream: Option<Stream>,
-    input: Vec<u8>,
+    input: Decoder,
     chunk: Vec<u8>,
     inbox: String,
     last_id: u64,
@@ -52,7 +37,7 @@ pub struct Client {
 impl Client {
     pub fn new(sim: &Rc<Sim>) -> Self {
         let inbox = format!("_INBOX.{}", sim.env.rng().letters(8));
-        let (sim, input, chunk) = (sim.clone(), Vec::new(), vec![0; 16 << 10]);
+        let (sim, input, chunk) = (sim.clone(), Decoder::default(), vec![0; 16 << 10]);
         Self { sim, user: "app", avoids_leaf: false, stream: None, input, chunk, inbox, last_id: 0 }
     }
 
@@ -75,7 +60,7 @@ impl Client {
         let node = (!nodes.is_empty()).then(|| sim.pick(&nodes))?;
         let connecting = sim.env.net().connect(node.name(), CLIENT_PORT);
         self.stream = sim.world.timeout(SECOND, connecting).await?.ok();
-        self.input.clear();
+        self.input = Decoder::default();
         let Self { user, inbox, .. } = &self;
         let options = r#""pass":"p","verbose":false,"headers":true,"no_responders":true"#;
         let hello =
@@ -108,60 +93,26 @@ impl Client {
         body: &[u8],
     ) -> Option<()> {
         self.ensure_connected().await?;
-        let head = match headers {
-            "" => format!("PUB {subject} {reply} {}\r\n", body.len()),
-            _ => {
-                let headers = format!("NATS/1.0\r\n{headers}\r\n");
-                let (len, total) = (headers.len(), headers.len() + body.len());
-                format!("HPUB {subject} {reply} {len} {total}\r\n{headers}")
-            }
-        };
-        self.write(&[head.as_bytes(), body, b"\r\n"].concat()).await
-    }
-
-    /// Takes the first whole operation off the input. `Some(None)` is one that is no message.
-    async fn parse(&mut self) -> Option<Option<Message>> {
-        let end = memchr::memchr(b'\n', &self.input)? + 1;
-        let line = String::from_utf8_lossy(&self.input[..end]).into_owned();
-        let words: Vec<_> = line.split_ascii_whitespace().collect();
-        let number = |word: &str| word.parse::<usize>().expect("the server writes a number");
-        let (subject, sid, reply, header_len, total) = match words[..] {
-            ["MSG", subject, sid, ref reply @ .., total] => (subject, sid, reply, 0, number(total)),
-            ["HMSG", subject, sid, ref reply @ .., len, total] => {
-                (subject, sid, reply, number(len), number(total))
-            }
-            _ => {
-                self.input.drain(..end);
-                if words == ["PING"] {
-                    self.write(b"PONG\r\n").await;
-                }
-                return Some(None);
-            }
-        };
-        let (headers, payload) =
-            self.input.get(end..end + total + 2)?[..total].split_at(header_len);
-        let message = Message {
-            subject: subject.to_owned(),
-            sid: number(sid) as u64,
-            reply: reply.concat(),
-            headers: String::from_utf8_lossy(headers).into_owned(),
-            payload: payload.to_vec(),
-        };
-        self.input.drain(..end + total + 2);
-        Some(Some(message))
+        let block = if headers.is_empty() { "" } else { &format!("NATS/1.0\r\n{headers}\r\n") };
+        self.write(&nats::publish(subject, reply, block, body)).await
     }
 
     /// The next message of a subscription before `deadline`. Those of others are dropped.
     pub async fn next(&mut self, sid: u64, deadline: Duration) -> Option<Message> {
         loop {
-            while let Some(operation) = self.parse().await {
-                if let Some(message) = operation.filter(|message| message.sid == sid) {
-                    return Some(message);
+            while let Some(operation) = self.input.pop() {
+                match operation {
+                    Operation::Message(it) if it.sid_number() == sid => {
+                        return Some(it.to_message());
+                    }
+                    Operation::Ping => _ = self.write(b"PONG\r\n").await,
+                    Operation::Unknown(line) => panic!("a malformed line: {}", line.escape_ascii()),
+                    _ => {}
                 }
             }
             let (left, stream) = (deadline.saturating_sub(self.sim.now()), self.stream.as_ref()?);
             match self.sim.world.timeout(left, stream.read(&mut self.chunk)).await {
-                Some(Ok(n @ 1..)) => self.input.extend_from_slice(&self.chunk[..n]),
+                Some(Ok(n @ 1..)) => self.input.push(&self.chunk[..n]),
                 // The server may be fine, and the request lost.
                 None if self.sim.one_in(2) => return None,
                 _ => self.stream = None,
@@ -234,9 +185,7 @@ impl Client {
         body: &[u8],
         limit: Duration,
     ) -> Result<Value, Refusal> {
-        let response = self.request(subject, headers, body, limit).await?;
-        let response: Value =
-            serde_json::from_slice(&response.payload).expect("JetStream answers in JSON");
+        let response = self.request(subject, headers, body, limit).await?.json();
         let Some(error) = response.get("error") else { return Ok(response) };
         let description = error["description"].as_str().unwrap_or_default().to_owned();
         match error["err_code"].as_u64().unwrap_or(0) {

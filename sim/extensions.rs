@@ -1,9 +1,10 @@
 //! A consumer with an extension, its publisher and its workers, and the checks of their promises.
 
-use crate::client::{Client, Message, Refusal};
+use crate::client::{Client, Refusal};
 use crate::context::{Checked, PATIENCE, Phase, SECOND, Sim};
 use crate::ensure;
 use crate::plan::Extension;
+use nats_testkit::Message;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -135,7 +136,7 @@ impl Crew {
             let before = self.latest.get();
             let mut answers = Vec::new();
             for message in client.fetch(&format!("{}.W", self.stream)).await {
-                let id = self.id_in(&message.payload)?;
+                let id = self.id_in(&message.body)?;
                 if self.extension == Extension::OrderPerKey {
                     self.check_order(id, before[key_of(id)])?;
                 }

@@ -140,7 +140,7 @@ async fn flood_connection(sim: &Rc<Sim>) -> Checked<u64> {
     }
     for n in 0..FLOOD {
         let Some(echo) = client.next(sid, start + 30 * SECOND).await else { return Ok(n) };
-        let came = String::from_utf8_lossy(&echo.payload);
+        let came = String::from_utf8_lossy(&echo.body);
         ensure!(came == n.to_string(), "lost in a pause", "{came} came in place of {n}");
         check_rate(sim, n + 1, start, "a connection")?;
     }

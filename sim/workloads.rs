@@ -1,11 +1,12 @@
 //! The clients of a family: publishers, a worker that fetches and acks, and a reader.
 
-use crate::client::{Client, Message, Refusal};
+use crate::client::{Client, Refusal};
 use crate::context::{Checked, Phase, SECOND, Sim};
 use crate::ensure;
 use crate::family::{CONSUMER, Family, Keeps, Stream};
 use crate::ledger::KEYS;
 use crate::plan::{Change, Shape};
+use nats_testkit::Message;
 use serde_json::{Value, json};
 use std::rc::Rc;
 use std::time::Duration;
@@ -193,7 +194,7 @@ impl User {
     /// Checks and records a delivery, and returns the id of its message.
     fn take(&self, stream: &Stream, message: &Message) -> Checked<u64> {
         let seq = message.reply.rsplit('.').nth(3).and_then(|seq| seq.parse().ok());
-        let id = self.observe(stream, seq.expect("a reply subject for acks"), &message.payload)?;
+        let id = self.observe(stream, seq.expect("a reply subject for acks"), &message.body)?;
         let mut ledger = self.family.ledger.borrow_mut();
         self.sim
             .trace(format_args!("{} message {id} is delivered: {}", ledger.mark, message.reply));

@@ -1,32 +1,17 @@
 //! A blocking client that checks nothing that it sends.
 
-use super::{PATIENCE, eventually};
+use crate::nats::{self, Decoder, Message, Operation};
+use crate::socket::Socket;
+use crate::{PATIENCE, eventually};
 use serde_json::{Value, json};
 use std::collections::{HashMap, VecDeque};
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicU32, Ordering};
-
-#[derive(Debug)]
-pub struct Message {
-    pub subject: String,
-    pub reply: String,
-    /// The whole header block; empty if there is none.
-    pub headers: String,
-    pub body: Vec<u8>,
-}
-
-impl Message {
-    #[track_caller]
-    pub fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
-    }
-}
 
 pub struct Client {
     /// The texts of all `-ERR` so far.
     pub errors: Vec<String>,
-    socket: BufReader<TcpStream>,
+    socket: Socket,
+    input: Decoder,
     received: HashMap<u32, VecDeque<Message>>,
     sids: u32,
     pongs: u32,
@@ -51,22 +36,18 @@ impl Client {
 
     /// Connects to any port of a server, and sends nothing.
     pub fn open(port: u16) -> Self {
-        let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        socket.set_nodelay(true).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        socket.set_write_timeout(Some(PATIENCE)).unwrap();
-        let socket = BufReader::new(socket);
-        Self { errors: Vec::new(), socket, received: HashMap::new(), sids: 0, pongs: 0 }
+        let (socket, input) = (Socket::open(port), Decoder::default());
+        Self { errors: Vec::new(), socket, input, received: HashMap::new(), sids: 0, pongs: 0 }
     }
 
     /// Waits this many times as long as usual for the server.
     pub fn stretch_patience(&self, times: u32) {
-        self.socket.get_ref().set_read_timeout(Some(PATIENCE * times)).unwrap();
+        self.socket.set_patience(PATIENCE * times);
     }
 
     /// Sends bytes. If the server has closed the connection, the next read shows that.
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        let _ = self.socket.get_mut().write_all(bytes.as_ref());
+        self.socket.send(bytes.as_ref());
     }
 
     /// Returns the subscription's id.
@@ -86,12 +67,7 @@ impl Client {
 
     /// `reply` may be empty. `headers` is empty, or the whole block from `NATS/1.0` on.
     pub fn publish(&mut self, subject: &str, reply: &str, headers: &str, body: impl AsRef<[u8]>) {
-        let body = body.as_ref();
-        let line = match headers.len() {
-            0 => format!("PUB {subject} {reply} {}\r\n", body.len()),
-            len => format!("HPUB {subject} {reply} {len} {}\r\n{headers}", len + body.len()),
-        };
-        self.send([line.as_bytes(), body, b"\r\n"].concat());
+        self.send(nats::publish(subject, reply, headers, body.as_ref()));
     }
 
     /// The first answer.
@@ -195,51 +171,31 @@ impl Client {
         while self.read() {}
     }
 
-    /// Reads one operation; false once the connection is closed.
+    /// Handles one operation, or waits for more input; false once the connection is closed.
     #[track_caller]
     fn read(&mut self) -> bool {
-        let mut line = Vec::new();
-        match self.socket.read_until(b'\n', &mut line) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("the server is silent"),
-            Ok(0) | Err(_) => return false,
-            Ok(_) => {}
-        }
-        let line = String::from_utf8_lossy(&line);
-        match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
-            ["MSG", subject, sid, ref reply @ .., size] => {
-                return self.message(subject, sid, reply, "0", size);
+        match self.input.pop() {
+            None => return self.socket.read().map(|bytes| self.input.push(bytes)).is_some(),
+            Some(Operation::Message(delivery)) => {
+                let message = delivery.to_message();
+                for part in [delivery.subject, delivery.reply] {
+                    let blank = memchr::memchr3(b'\t', b'\r', b'\x0c', part.trim_ascii());
+                    assert!(blank.is_none(), "clients would split the arguments of {message:?}");
+                }
+                self.received.entry(delivery.sid_number() as u32).or_default().push_back(message);
             }
-            ["HMSG", subject, sid, ref reply @ .., headers, size] => {
-                return self.message(subject, sid, reply, headers, size);
+            Some(Operation::Ping) => self.send("PONG\r\n"),
+            Some(Operation::Pong) => self.pongs += 1,
+            Some(Operation::Error(text)) => self.errors.push(String::from_utf8_lossy(text).into()),
+            // On the ports of routes and leaf nodes, lines of their protocols arrive.
+            Some(Operation::Unknown(line)) => {
+                let line = String::from_utf8_lossy(line);
+                let words: Vec<_> = line.split_ascii_whitespace().collect();
+                let is_message = matches!(words[..], ["MSG", ..] | ["HMSG", _, _, _, _, ..]);
+                assert!(!is_message, "a malformed message: {line}");
             }
-            ["PING"] => self.send("PONG\r\n"),
-            ["PONG"] => self.pongs += 1,
-            ["-ERR", ref words @ ..] => self.errors.push(words.join(" ")),
-            _ => {}
+            Some(Operation::Ok | Operation::Info(_)) => {}
         }
-        true
-    }
-
-    fn message(
-        &mut self,
-        subject: &str,
-        sid: &str,
-        reply: &[&str],
-        headers: &str,
-        size: &str,
-    ) -> bool {
-        assert!(reply.len() <= 1, "a message to {subject} has the arguments {reply:?}");
-        let (headers, size): (usize, usize) = (headers.parse().unwrap(), size.parse().unwrap());
-        let mut payload = vec![0; size + 2];
-        if self.socket.read_exact(&mut payload).is_err() {
-            return false;
-        }
-        self.received.entry(sid.parse().unwrap()).or_default().push_back(Message {
-            subject: subject.to_owned(),
-            reply: reply.concat(),
-            headers: String::from_utf8_lossy(&payload[..headers]).into_owned(),
-            body: payload[headers..size].to_vec(),
-        });
         true
     }
 }

@@ -12,8 +12,10 @@ pub mod oracle;
 mod paths;
 mod server;
 pub mod skips;
+mod socket;
 
-pub use client::{Client, Message};
+pub use client::Client;
+pub use nats::Message;
 pub use paths::{root, scratch, server_binary};
 pub use server::{Server, cluster, cluster_of, free_port};
 

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod auth_hooks;
+mod codecs;
 mod determinism;
 mod failed_replicas;
 mod fuzz_regressions;

@@ -44,9 +44,7 @@ impl Store {
         };
         let config = root.join("server.conf");
         let store = root.to_str().unwrap();
-        let text = format!(
-            "listen: \"127.0.0.1:-1\"\njetstream {{ {encryption} store_dir: {store:?} }}\n"
-        );
+        let text = format!("jetstream {{ {encryption} store_dir: {store:?} }}\n");
         std::fs::write(&config, text).unwrap();
         let keys = KeyRing::new("$G", &key.into(), &previous.into(), cipher);
         Self { root: root.to_owned(), config, keys }
@@ -104,7 +102,7 @@ fn config() -> Value {
 fn fill(oracle: &mut Oracle) {
     oracle.request(&format!("STREAM.CREATE.{STREAM}"), &config());
     for n in 1..=150_u32 {
-        let headers: &[u8] = if n % 3 == 0 { b"NATS/1.0\r\nOrder: new\r\n\r\n" } else { b"" };
+        let headers = if n % 3 == 0 { "NATS/1.0\r\nOrder: new\r\n\r\n" } else { "" };
         oracle.publish(&format!("orders.{}", n % 7), headers, format!("{n:0500}").as_bytes());
         assert_eq!(oracle.answer()["seq"], n);
     }
@@ -119,10 +117,10 @@ fn fill(oracle: &mut Oracle) {
     oracle.request(&format!("CONSUMER.DURABLE.CREATE.{STREAM}.busy"), &body);
     for n in 0..5 {
         let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.busy");
-        oracle.publish(&subject, b"", b"1");
+        oracle.publish(&subject, "", b"1");
         let message = oracle.receive();
         if n < 2 {
-            oracle.publish(&message.reply, b"", b"+ACK");
+            oracle.publish(&message.reply, "", b"+ACK");
             oracle.answer();
         }
     }

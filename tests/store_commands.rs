@@ -117,7 +117,7 @@ fn a_store_in_use_is_not_called_damaged() {
     let Some(binary) = oracle::binary() else { return };
     let root = oracle::folder("store_in_use");
     let config = root.join("server.conf");
-    let text = format!("listen: \"127.0.0.1:-1\"\njetstream {{ store_dir: {root:?} }}\n");
+    let text = format!("jetstream {{ store_dir: {root:?} }}\n");
     std::fs::write(&config, text).unwrap();
     let mut oracle = Oracle::start(&binary, &config);
     let is_done = AtomicBool::new(false);
@@ -127,7 +127,7 @@ fn a_store_in_use_is_not_called_damaged() {
                 let name = format!("S{n}");
                 let config = json!({ "name": name, "subjects": [name], "storage": "file" });
                 oracle.request(&format!("STREAM.CREATE.{name}"), &config);
-                oracle.publish(&name, b"", b"hi");
+                oracle.publish(&name, "", b"hi");
                 oracle.answer();
                 if n > 5 {
                     oracle.request(&format!("STREAM.DELETE.S{}", n - 5), &json!({}));

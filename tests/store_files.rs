@@ -171,10 +171,8 @@ fn upstream_opens_what_a_running_store_left_and_is_opened_again() {
             let at = format!("{encryption} {end:?}");
             let root = oracle::folder("store_files");
             let config = root.join("server.conf");
-            let text = format!(
-                "listen: \"127.0.0.1:-1\"\njetstream {{ {encryption} store_dir: {:?} }}\n",
-                root.to_str().unwrap()
-            );
+            let text =
+                format!("jetstream {{ {encryption} store_dir: {:?} }}\n", root.to_str().unwrap());
             std::fs::write(&config, text).unwrap();
             std::fs::create_dir_all(root.join("jetstream/$G/streams")).unwrap();
             let mut runs: Vec<Run> = (1..8)
@@ -202,7 +200,7 @@ fn upstream_opens_what_a_running_store_left_and_is_opened_again() {
             let mut after = Vec::new();
             for (name, _, all) in &before {
                 for n in 0..20 {
-                    oracle.publish(&format!("{name}.{}", n % 7), b"", b"from upstream");
+                    oracle.publish(&format!("{name}.{}", n % 7), "", b"from upstream");
                     oracle.answer();
                 }
                 let info = oracle.request(&format!("STREAM.INFO.{name}"), &json!({}));

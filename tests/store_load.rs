@@ -123,10 +123,8 @@ fn upstream_opens_what_is_loaded() {
             let at = format!("{encryption} index {with_index}");
             let root = oracle::folder("store_load");
             let config = root.join("server.conf");
-            let text = format!(
-                "listen: \"127.0.0.1:-1\"\njetstream {{ {encryption} store_dir: {:?} }}\n",
-                root.to_str().unwrap()
-            );
+            let text =
+                format!("jetstream {{ {encryption} store_dir: {:?} }}\n", root.to_str().unwrap());
             std::fs::write(&config, text).unwrap();
             let streams = streams();
             streams.iter().for_each(|stream| load(&root, &config, stream));
@@ -157,10 +155,7 @@ fn upstream_keeps_expiries_and_schedules() {
     let Some(binary) = oracle::binary() else { return };
     let root = oracle::folder("store_load_beside");
     let config = root.join("server.conf");
-    let text = format!(
-        "listen: \"127.0.0.1:-1\"\njetstream {{ store_dir: {:?} }}\n",
-        root.to_str().unwrap()
-    );
+    let text = format!("jetstream {{ store_dir: {:?} }}\n", root.to_str().unwrap());
     std::fs::write(&config, text).unwrap();
     let stream = json!({
         "name": "S", "subjects": ["s.*"], "num_replicas": 1,
@@ -197,7 +192,7 @@ fn upstream_keeps_expiries_and_schedules() {
     for path in &kept {
         std::fs::remove_file(path).unwrap();
     }
-    oracle.publish("s.e", b"", b"");
+    oracle.publish("s.e", "", b"");
     assert_eq!(oracle.answer()["seq"], 6);
     oracle.stop();
     use nats_server::ds::expiries::Expiries;

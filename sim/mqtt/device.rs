@@ -2,11 +2,12 @@
 //! without a reason.
 
 use super::Fleet;
-use super::link::{Hello, Link, PINGRESP, REFUSED, SUBACK};
+use super::link::{Link, PINGRESP, REFUSED, SUBACK, login};
 use crate::context::{Checked, Phase, SECOND, Sim};
 use crate::ensure;
 use nats_testkit::mqtt::packets::{
-    Message, PUBACK, PUBCOMP, PUBREC, PUBREL, RECEIVE_MAX, SESSION_EXPIRY, ack, long, packet, short,
+    Connect, Message, PUBACK, PUBCOMP, PUBREC, PUBREL, RECEIVE_MAX, SESSION_EXPIRY, ack, long,
+    packet, short,
 };
 use std::rc::Rc;
 
@@ -16,7 +17,7 @@ const SESSION_SECONDS: u32 = 86_400;
 pub struct Device {
     sim: Rc<Sim>,
     fleet: Rc<Fleet>,
-    hello: Hello,
+    hello: Connect,
     /// A CONNACK has confirmed its session.
     has_session: bool,
     /// A SUBACK has confirmed its subscription, so it never asks again.
@@ -41,10 +42,11 @@ impl Device {
     pub fn new(fleet: &Rc<Fleet>, id: String) -> Self {
         let (sim, fleet) = (fleet.sim.clone(), fleet.clone());
         let window = short(RECEIVE_MAX, *sim.pick(&[1, 4, 1000]));
-        let hello = Hello {
+        let hello = Connect {
             id,
             properties: vec![long(SESSION_EXPIRY, SESSION_SECONDS), window],
             will: None,
+            ..login()
         };
         Self { sim, fleet, hello, has_session: false, is_subscribed: false }
     }

@@ -3,7 +3,7 @@
 use crate::context::{SECOND, Sim};
 use crate::node::{MQTT_PORT, Node};
 use nats_server::base::net::Stream;
-use nats_testkit::mqtt::packets::{Message, Property, packet, sized, text};
+use nats_testkit::mqtt::packets::{Connect, packet, take_packet, text};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,27 +13,11 @@ pub const PINGRESP: u8 = 0xd0;
 /// Reason codes from this one on are refusals.
 pub const REFUSED: u8 = 0x80;
 /// A server drops a silent device after one and a half times this many seconds.
-const KEEP_ALIVE: u8 = 20;
+const KEEP_ALIVE: u16 = 20;
 
-/// A CONNECT. It never asks for a clean start.
-#[derive(Default)]
-pub struct Hello {
-    pub id: String,
-    pub properties: Vec<Property>,
-    pub will: Option<Message>,
-}
-
-impl Hello {
-    fn encode(&self) -> Vec<u8> {
-        let mut flags = 0xc0;
-        let mut rest = [sized(&self.properties.concat()), text(&self.id)].concat();
-        if let Some(Message { topic, payload, qos, properties, .. }) = &self.will {
-            flags |= 4 | qos << 3;
-            rest.extend([sized(&properties.concat()), text(topic), text(payload)].concat());
-        }
-        let head = vec![5, flags, 0, KEEP_ALIVE];
-        packet(0x10, &[text("MQTT"), head, rest, text("app"), text("p")].concat())
-    }
+/// What the CONNECTs of all devices share. They never ask for a clean start.
+pub fn login() -> Connect {
+    Connect { is_v5: true, user: ["app", "p"], keep_alive: KEEP_ALIVE, ..Connect::default() }
 }
 
 /// Dropping it closes the connection without a DISCONNECT.
@@ -49,7 +33,7 @@ pub struct Link {
 
 impl Link {
     /// Connects to any server that runs. Waits a moment if that fails.
-    pub async fn open(sim: &Rc<Sim>, hello: &Hello) -> Option<Self> {
+    pub async fn open(sim: &Rc<Sim>, hello: &Connect) -> Option<Self> {
         let nodes: Vec<_> =
             sim.nodes.iter().filter(|node| node.is_up() && !sim.is_left_out(node)).collect();
         if !nodes.is_empty()
@@ -61,7 +45,7 @@ impl Link {
         None
     }
 
-    pub async fn open_at(sim: &Rc<Sim>, node: &Node, hello: &Hello) -> Option<Self> {
+    pub async fn open_at(sim: &Rc<Sim>, node: &Node, hello: &Connect) -> Option<Self> {
         let connecting = sim.env.net().connect(node.name(), MQTT_PORT);
         let stream = sim.world.timeout(SECOND, connecting).await?.ok()?;
         let (input, patience) = (Vec::new(), *sim.pick(&[3, 8]) * SECOND);
@@ -97,7 +81,7 @@ impl Link {
     pub async fn next(&mut self, limit: Duration) -> Option<Option<(u8, Vec<u8>)>> {
         let mut chunk = vec![0; 4096];
         loop {
-            if let Some(packet) = self.parse() {
+            if let Some(packet) = take_packet(&mut self.input) {
                 return Some(Some(packet));
             }
             match self.sim.world.timeout(limit, self.stream.read(&mut chunk)).await {
@@ -106,14 +90,5 @@ impl Link {
                 None => return Some(None),
             }
         }
-    }
-
-    fn parse(&mut self) -> Option<(u8, Vec<u8>)> {
-        let start = 2 + self.input.iter().skip(1).position(|byte| *byte < 128)?;
-        let digits = self.input[1..start].iter().rev();
-        let end = start + digits.fold(0, |len, byte| len << 7 | usize::from(byte & 127));
-        let packet = (self.input[0], self.input.get(start..end)?.to_vec());
-        self.input.drain(..end);
-        Some(packet)
     }
 }

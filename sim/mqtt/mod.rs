@@ -8,8 +8,8 @@ use crate::context::{Checked, PATIENCE, Phase, SECOND, Sim};
 use crate::ensure;
 use device::{Device, Interest};
 use ledger::{Ledger, WILLS};
-use link::{Hello, Link, PINGRESP, SUBACK};
-use nats_testkit::mqtt::packets::{Message, SESSION_EXPIRY, WILL_DELAY, long};
+use link::{Link, PINGRESP, SUBACK, login};
+use nats_testkit::mqtt::packets::{Connect, Message, SESSION_EXPIRY, WILL_DELAY, long};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -78,10 +78,11 @@ impl Fleet {
             let id = self.ledger.borrow_mut().next_id(WILLS);
             let (delay, expiry) = (*sim.pick(&[0, 3]), *sim.pick(&[0, 10]));
             let will = Message::new(WILLS, &id.to_string(), 1).with(&[long(WILL_DELAY, delay)]);
-            let hello = Hello {
+            let hello = Connect {
                 id: format!("visitor{id}"),
                 properties: vec![long(SESSION_EXPIRY, expiry)],
                 will: Some(will),
+                ..login()
             };
             let Some(mut link) = Link::open(sim, &hello).await else { continue };
             sim.world.count("mqtt: will");
@@ -131,7 +132,7 @@ impl Fleet {
         sim.within(PATIENCE, "mqtt does not serve", at_rest).await?;
         // This also has each server look for the wills of its earlier runs.
         for node in &sim.nodes {
-            let hello = Hello { id: format!("reader-{}", node.name()), ..Hello::default() };
+            let hello = Connect { id: format!("reader-{}", node.name()), ..login() };
             let read = async || {
                 let complaint = || format!("{} takes no subscriber", node.name());
                 let mut link = Link::open_at(sim, node, &hello).await.ok_or_else(complaint)?;

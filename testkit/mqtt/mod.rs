@@ -2,9 +2,10 @@
 
 pub mod packets;
 
-use crate::PATIENCE;
-use std::io::{BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
+pub use packets::{packet, text};
+
+use crate::socket::Socket;
+use packets::{Message, take_packet};
 
 /// The flag of a CONNECT for a session that ends with the connection.
 pub const CLEAN: u8 = 2;
@@ -15,21 +16,6 @@ pub const QOS2: u8 = 0x34;
 pub const RETAIN: u8 = 1;
 pub const DUP: u8 = 8;
 
-pub fn text(text: &str) -> Vec<u8> {
-    [&u16::try_from(text.len()).unwrap().to_be_bytes(), text.as_bytes()].concat()
-}
-
-pub fn packet(first: u8, body: &[u8]) -> Vec<u8> {
-    let (mut packet, mut len) = (vec![first], body.len());
-    while len > 127 {
-        packet.push(len as u8 | 128);
-        len >>= 7;
-    }
-    packet.push(len as u8);
-    packet.extend_from_slice(body);
-    packet
-}
-
 /// A CONNECT of the user whose password is its name. `will` is empty, or a topic and a message.
 pub fn hello(flags: u8, id: &str, will: &[&str], user: &str) -> Vec<u8> {
     let flags = flags | 0xc0 | if will.is_empty() { 0 } else { 4 };
@@ -38,15 +24,14 @@ pub fn hello(flags: u8, id: &str, will: &[&str], user: &str) -> Vec<u8> {
     packet(0x10, &body)
 }
 
-pub struct Mqtt(BufReader<TcpStream>);
+pub struct Mqtt {
+    socket: Socket,
+    input: Vec<u8>,
+}
 
 impl Mqtt {
     pub fn open(port: u16) -> Self {
-        let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        socket.set_nodelay(true).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        socket.set_write_timeout(Some(PATIENCE)).unwrap();
-        Self(BufReader::new(socket))
+        Self { socket: Socket::open(port), input: Vec::new() }
     }
 
     #[track_caller]
@@ -59,29 +44,17 @@ impl Mqtt {
 
     /// Sends bytes. If the server has closed the connection, the next read shows that.
     pub fn send(&mut self, bytes: &[u8]) {
-        let _ = self.0.get_mut().write_all(bytes);
+        self.socket.send(bytes);
     }
 
     /// The first byte and the body of the next packet; `None` once the connection is closed.
     #[track_caller]
     pub fn read(&mut self) -> Option<(u8, Vec<u8>)> {
-        let (first, mut len) = (self.bytes(1)?[0], 0);
-        for shift in [0, 7, 14, 21] {
-            let byte = self.bytes(1)?[0];
-            len |= usize::from(byte & 127) << shift;
-            if byte < 128 {
-                break;
+        loop {
+            if let Some(packet) = take_packet(&mut self.input) {
+                return Some(packet);
             }
-        }
-        Some((first, self.bytes(len)?))
-    }
-
-    #[track_caller]
-    fn bytes(&mut self, len: usize) -> Option<Vec<u8>> {
-        let mut bytes = vec![0; len];
-        match self.0.read_exact(&mut bytes) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("the server is silent"),
-            read => read.ok().map(|()| bytes),
+            self.input.extend_from_slice(self.socket.read()?);
         }
     }
 
@@ -97,10 +70,8 @@ impl Mqtt {
     #[track_caller]
     pub fn message(&mut self) -> [String; 2] {
         let (first, body) = self.read().expect("the connection is open");
-        assert_eq!(first >> 4, 3, "a PUBLISH");
-        let (topic, rest) = body[2..].split_at(u16::from_be_bytes([body[0], body[1]]).into());
-        let payload = if first & 6 == 0 { rest } else { &rest[2..] };
-        [topic, payload].map(|part| String::from_utf8_lossy(part).into_owned())
+        let Message { topic, payload, .. } = Message::decode(first, &body, false);
+        [topic, payload]
     }
 
     /// Publishes with the packet identifier 1, and waits for the first answer that the QoS asks for.

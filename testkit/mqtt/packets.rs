@@ -58,15 +58,27 @@ pub fn ack(first: u8, id: u16) -> Vec<u8> {
     packet(first, &id.to_be_bytes())
 }
 
+/// Takes the first byte and the body of a packet off the front of `input`, once it is complete.
+pub fn take_packet(input: &mut Vec<u8>) -> Option<(u8, Vec<u8>)> {
+    let (len, rest) = split_length(input.get(1..)?)?;
+    let (packet, end) = ((input[0], rest.get(..len)?.to_vec()), input.len() - rest.len() + len);
+    input.drain(..end);
+    Some(packet)
+}
+
+/// The number of variable width at the front of `bytes`, and what follows it.
+fn split_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let (digits, rest) = bytes.split_at(bytes.iter().position(|byte| *byte < 128)? + 1);
+    Some((digits.iter().rev().fold(0, |len, byte| len << 7 | usize::from(byte & 127)), rest))
+}
+
 fn number(bytes: &[u8]) -> u16 {
     u16::from_be_bytes([bytes[0], bytes[1]])
 }
 
 /// Takes the properties off the front of `bytes`.
 pub fn take_properties(bytes: &mut &[u8]) -> Vec<Property> {
-    let digits = |bytes: &[u8]| bytes.iter().position(|byte| *byte < 128).unwrap() + 1;
-    let (length, rest) = bytes.split_at(digits(bytes));
-    let len = length.iter().rev().fold(0, |len, byte| len << 7 | usize::from(byte & 127));
+    let (len, rest) = split_length(bytes).unwrap();
     let (mut block, mut all) = (&rest[..len], Vec::new());
     *bytes = &rest[len..];
     while let [id, value @ ..] = block {
@@ -75,7 +87,7 @@ pub fn take_properties(bytes: &mut &[u8]) -> Vec<Property> {
             0x01 | 0x24 => 1,
             0x13 | 0x21..=0x23 => 2,
             0x02 | 0x11 | 0x27 => 4,
-            0x0b => digits(value),
+            0x0b => value.len() - split_length(value).unwrap().1.len(),
             0x26 => string(0) + string(string(0)),
             _ => string(0),
         };
@@ -83,6 +95,34 @@ pub fn take_properties(bytes: &mut &[u8]) -> Vec<Property> {
         block = &value[len..];
     }
     all
+}
+
+/// A CONNECT.
+#[derive(Clone, Default)]
+pub struct Connect {
+    pub id: String,
+    pub is_v5: bool,
+    pub is_clean: bool,
+    /// Name and password.
+    pub user: [&'static str; 2],
+    pub keep_alive: u16,
+    pub properties: Vec<Property>,
+    pub will: Option<Message>,
+}
+
+impl Connect {
+    pub fn encode(&self) -> Vec<u8> {
+        let block = |all: &[Property]| if self.is_v5 { sized(&all.concat()) } else { Vec::new() };
+        let mut flags = 0xc0 | u8::from(self.is_clean) << 1;
+        let mut rest = self.keep_alive.to_be_bytes().to_vec();
+        rest.extend([block(&self.properties), text(&self.id)].concat());
+        if let Some(will) = &self.will {
+            flags |= 4 | will.qos << 3 | u8::from(will.retain) << 5;
+            rest.extend([block(&will.properties), text(&will.topic), text(&will.payload)].concat());
+        }
+        rest.extend(self.user.map(text).concat());
+        packet(0x10, &[text("MQTT"), vec![4 + u8::from(self.is_v5), flags], rest].concat())
+    }
 }
 
 /// A PUBLISH, in either direction.

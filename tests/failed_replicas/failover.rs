@@ -164,9 +164,9 @@ fn a_leader_whose_clock_was_ahead_delays_no_redelivery() {
         cluster.servers[at].0.host().step_wall(HOUR);
         let first = cluster.request(NEXT, "2").await.unwrap();
         let nak = format!("-NAK {}", json!({"delay": HOUR}));
-        cluster.request(first.split(' ').nth(2).unwrap(), &nak).await.unwrap();
+        cluster.request(&first.reply, &nak).await.unwrap();
         cluster.ask("$JS.API.CONSUMER.LEADER.STEPDOWN.S.C", json!({})).await;
-        let again = cluster.request(NEXT, "2").await.expect("a redelivery");
+        let again = cluster.request(NEXT, "2").await.expect("a redelivery").reply;
         assert!(again.contains("$JS.ACK.S.C.2.2."), "the NAK holds the first one back: {again}");
     });
 }

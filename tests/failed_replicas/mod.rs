@@ -17,6 +17,7 @@ use nats_server::jetstream::group::{ApplyResult, Event, Group, GroupSetup, Owner
 use nats_server::jetstream::stream::Stream;
 use nats_server::jetstream::stream::replica::{Message, entries};
 use nats_server::raft::wire::PeerState;
+use nats_testkit::nats;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
@@ -120,27 +121,24 @@ impl Cluster {
             let body = body.to_string();
             texts.push(format!("PUB $JS.API.{subject} r.{n} {}\r\n{body}\r\n", body.len()));
         }
-        let seen = self.exchange_paced(at, 4222, &texts).await;
-        let to =
-            |subject: &'static str| seen.split("\nMSG ").filter(move |it| it.starts_with(subject));
+        let seen = nats::messages(self.exchange_paced(at, 4222, &texts).await.as_bytes());
+        let to = |start: &'static str| seen.iter().filter(move |it| it.subject.starts_with(start));
+        let is_error = |it: &nats::Message| memchr::memmem::find(&it.body, b"err_code").is_some();
         // A server that gets a request in the middle of the election says "temporarily unavailable".
-        let successes = |subject| to(subject).filter(|it| !it.contains("err_code")).count();
+        let successes = |subject| to(subject).filter(|it| !is_error(it)).count();
         (to("r.").count(), successes("$JS.EVENT").saturating_sub(successes("r.")))
     }
 
-    /// The first answer, from its subject on.
-    async fn request(&self, subject: &str, body: &str) -> Option<String> {
+    /// The first answer.
+    async fn request(&self, subject: &str, body: &str) -> Option<nats::Message> {
         let text =
             format!("CONNECT {{}}\r\nSUB r 1\r\nPUB {subject} r {}\r\n{body}\r\n", body.len());
-        Some(self.exchange(0, 4222, &text).await.split("\nMSG ").nth(1)?.to_owned())
+        nats::messages(self.exchange(0, 4222, &text).await.as_bytes()).into_iter().next()
     }
 
     /// The JSON of the first answer; null without one.
     async fn ask(&self, subject: &str, body: Value) -> Value {
-        let Some(answer) = self.request(subject, &body.to_string()).await else {
-            return Value::Null;
-        };
-        serde_json::from_str(answer.lines().nth(1).unwrap()).unwrap()
+        self.request(subject, &body.to_string()).await.map_or(Value::Null, |answer| answer.json())
     }
 
     async fn create(&self, replicas: u8) -> Value {
@@ -263,7 +261,7 @@ fn a_violated_invariant_halts_the_replica_of_a_consumer() {
             let message = cluster.request(NEXT, "1").await.unwrap();
             cluster.inject(at, fault).await;
             assert_eq!(cluster.publish().await, Some(2), "its stream goes on");
-            let confirmed = cluster.request(message.split(' ').nth(2).unwrap(), "+ACK").await;
+            let confirmed = cluster.request(&message.reply, "+ACK").await;
             assert_eq!(confirmed.is_some(), replicas > 1);
             assert_eq!(cluster.request(NEXT, "1").await.is_some(), replicas > 1);
             assert_eq!(cluster.unhealthy().await, [at]);
@@ -513,7 +511,7 @@ fn servers_stay_healthy_while_a_stream_is_created_and_deleted() {
         );
         let (deleted, ()) =
             tokio::join!(cluster.request("$JS.API.STREAM.DELETE.S", ""), cluster.stays_healthy());
-        assert!(deleted.unwrap().contains("success"));
+        assert_eq!(deleted.unwrap().json()["success"], true);
     });
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Cluster, MILLI, SETTLE, with_cluster_in};
 use nats_server::base::sim::{Death, Delay, Settings};
+use nats_testkit::nats;
 use serde_json::{Value, json};
 
 impl Cluster {
@@ -10,18 +11,14 @@ impl Cluster {
         let socket = self.client.env().net().connect("n0", 4222).await.unwrap();
         socket.write_all(format!("CONNECT {{}}\r\nSUB {awaited} 1\r\n").as_bytes()).await.unwrap();
         self.world.sleep(50 * MILLI).await;
-        let line = format!("PUB {subject} r {}\r\n", body.len());
-        socket.write_all(&[line.as_bytes(), body, b"\r\n"].concat()).await.unwrap();
+        socket.write_all(&nats::publish(subject, "r", "", body)).await.unwrap();
         let (mut seen, mut chunk) = (Vec::new(), [0; 4096]);
         while let Some(Ok(len @ 1..)) =
             self.world.timeout(500 * MILLI, socket.read(&mut chunk)).await
         {
             seen.extend(&chunk[..len]);
         }
-        let message = &seen[memchr::memmem::find(&seen, b"MSG ").unwrap()..];
-        let (line, rest) = message.split_at(memchr::memchr(b'\n', message).unwrap() + 1);
-        let len = str::from_utf8(line).unwrap().split_whitespace().last().unwrap().parse().unwrap();
-        rest[..len].to_vec()
+        nats::messages(&seen).remove(0).body
     }
 }
 

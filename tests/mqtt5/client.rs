@@ -1,83 +1,60 @@
 //! A blocking client of either version that checks nothing that it sends.
 
 use super::Broker;
-use nats_testkit::PATIENCE;
+use nats_testkit::mqtt;
 use nats_testkit::mqtt::packets::*;
 use std::collections::VecDeque;
-use std::io::{BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
 
 /// A CONNECT.
 #[derive(Clone)]
-pub struct Hello {
-    id: String,
-    is_v5: bool,
-    is_clean: bool,
-    user: [&'static str; 2],
-    keep_alive: u16,
-    properties: Vec<Property>,
-    will: Option<Message>,
-}
+pub struct Hello(Connect);
 
 impl Hello {
     pub fn new(id: &str) -> Self {
-        let (id, user, properties) = (id.to_owned(), ["all"; 2], Vec::new());
-        Self { id, is_v5: true, is_clean: true, user, keep_alive: 0, properties, will: None }
+        let (id, user) = (id.to_owned(), ["all"; 2]);
+        Self(Connect { id, is_v5: true, is_clean: true, user, ..Connect::default() })
     }
 
     pub fn v5(self, is_v5: bool) -> Self {
-        Self { is_v5, ..self }
+        Self(Connect { is_v5, ..self.0 })
     }
 
     /// Continues a session, and keeps it for this many seconds; in MQTT 3.1.1 for ever.
     pub fn keep(self, seconds: u32) -> Self {
-        Self { is_clean: false, ..self }.with(long(SESSION_EXPIRY, seconds))
+        Self(Connect { is_clean: false, ..self.0 }).with(long(SESSION_EXPIRY, seconds))
     }
 
     pub fn user(self, name: &'static str, password: &'static str) -> Self {
-        Self { user: [name, password], ..self }
+        Self(Connect { user: [name, password], ..self.0 })
     }
 
     pub fn keep_alive(self, keep_alive: u16) -> Self {
-        Self { keep_alive, ..self }
+        Self(Connect { keep_alive, ..self.0 })
     }
 
     pub fn with(mut self, property: Property) -> Self {
-        self.properties.push(property);
+        self.0.properties.push(property);
         self
     }
 
     pub fn will(self, will: Message) -> Self {
-        Self { will: Some(will), ..self }
+        Self(Connect { will: Some(will), ..self.0 })
     }
 
     /// Sends the CONNECT and reads the CONNACK.
     #[track_caller]
     pub fn answer(&self, broker: &Broker) -> Mqtt {
-        self.answer_on(Mqtt::open(broker, self.is_v5))
+        self.answer_on(Mqtt::open(broker, self.0.is_v5))
     }
 
     /// Like [`Self::answer`], on a connection that is open.
     #[track_caller]
     pub fn answer_on(&self, mut client: Mqtt) -> Mqtt {
-        let block = |all: &[Property]| if self.is_v5 { sized(&all.concat()) } else { Vec::new() };
-        let mut flags = 0xc0 | u8::from(self.is_clean) << 1;
-        let mut rest =
-            [&self.keep_alive.to_be_bytes()[..], &block(&self.properties), &text(&self.id)]
-                .concat();
-        if let Some(will) = &self.will {
-            flags |= 4 | will.qos << 3 | u8::from(will.retain) << 5;
-            rest.extend([block(&will.properties), text(&will.topic), text(&will.payload)].concat());
-        }
-        rest.extend(self.user.map(text).concat());
-        client.send(&packet(
-            0x10,
-            &[text("MQTT"), vec![4 + u8::from(self.is_v5), flags], rest].concat(),
-        ));
+        client.send(&self.0.encode());
         let connack = client.expect(0x20);
         assert!(client.early.is_empty(), "the CONNACK comes first");
         (client.present, client.code) = (connack[0] == 1, connack[1]);
-        if self.is_v5 {
+        if self.0.is_v5 {
             client.granted = take_properties(&mut &connack[2..]);
         }
         client
@@ -92,7 +69,7 @@ impl Hello {
 }
 
 pub struct Mqtt {
-    socket: BufReader<TcpStream>,
+    socket: mqtt::Mqtt,
     is_v5: bool,
     /// Messages that came before an awaited packet.
     early: VecDeque<Message>,
@@ -105,40 +82,19 @@ pub struct Mqtt {
 impl Mqtt {
     /// A connection on which nothing is sent yet.
     pub fn open(broker: &Broker, is_v5: bool) -> Self {
-        let socket = TcpStream::connect(("127.0.0.1", broker.mqtt)).unwrap();
-        socket.set_nodelay(true).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let (socket, early) = (BufReader::new(socket), VecDeque::new());
+        let (socket, early) = (mqtt::Mqtt::open(broker.mqtt), VecDeque::new());
         Self { socket, is_v5, early, present: false, code: 0, granted: Vec::new() }
     }
 
     /// Sends bytes. If the server has closed the connection, the next read shows that.
     pub fn send(&mut self, bytes: &[u8]) {
-        let _ = self.socket.get_mut().write_all(bytes);
+        self.socket.send(bytes);
     }
 
     /// The first byte and the body of the next packet; `None` once the connection is closed.
     #[track_caller]
     pub fn read(&mut self) -> Option<(u8, Vec<u8>)> {
-        let (first, mut len, mut shift) = (self.bytes(1)?[0], 0, 0);
-        loop {
-            let byte = self.bytes(1)?[0];
-            (len, shift) = (len | usize::from(byte & 127) << shift, shift + 7);
-            if byte < 128 {
-                return Some((first, self.bytes(len)?));
-            }
-        }
-    }
-
-    #[track_caller]
-    fn bytes(&mut self, len: usize) -> Option<Vec<u8>> {
-        let mut bytes = vec![0; len];
-        let read = self.socket.read_exact(&mut bytes);
-        assert!(
-            !read.as_ref().is_err_and(|e| e.kind() == ErrorKind::WouldBlock),
-            "the server is silent"
-        );
-        read.ok().map(|()| bytes)
+        self.socket.read()
     }
 
     /// The body of the next packet that is no PUBLISH. It must begin with `first`.

@@ -1,9 +1,9 @@
 //! What must hold whatever the noise is: the checks of all that arrives, and the bystanders.
 
 use crate::noise::{LIMITED, TAINT};
-use crate::peer::{INBOX, Message, Peer};
+use crate::peer::{INBOX, Peer};
 use crate::report::{self, finding};
-use crate::step::{Letter, Who, mqtt_packet, mqtt_text};
+use crate::step::{Letter, Who, mqtt_text};
 use crate::topology::{
     EDGE, MAX_ACK_PENDING, MAX_CONSUMERS, Node, Port, SECRET, SYSTEM_USER, THIRD_USER,
 };
@@ -11,6 +11,8 @@ use crate::{meter, time};
 use memchr::memmem;
 use nats_server::base::Env;
 use nats_server::logging::Level;
+use nats_testkit::mqtt;
+use nats_testkit::nats::Delivery;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -66,9 +68,9 @@ pub fn garbled(line: &[u8]) {
 }
 
 /// Checks a message that a client received; `all` is its whole operation.
-pub fn message(who: Who, message: &Message<'_>, all: &[u8], tally: &mut Tally) {
+pub fn message(who: Who, message: &Delivery<'_>, all: &[u8], tally: &mut Tally) {
     let under = |prefix: &str| message.subject.starts_with(prefix.as_bytes());
-    let is_tick = under("private.tick") && message.payload == SECRET.as_bytes();
+    let is_tick = under("private.tick") && message.body == SECRET.as_bytes();
     match who.user {
         THIRD_USER | SYSTEM_USER if is_tick => tally.ticks += 1,
         THIRD_USER if !["private.kept", INBOX, "$JS."].into_iter().any(under) => {
@@ -77,15 +79,15 @@ pub fn message(who: Who, message: &Message<'_>, all: &[u8], tally: &mut Tally) {
         SYSTEM_USER if under("private") || under("$SYS.") && has(message.subject, TAINT) => {
             finding("the system account gets a foreign message", all);
         }
-        SYSTEM_USER if has(message.payload, "\"forged\"") && under("$SYS.SERVER.") => {
+        SYSTEM_USER if has(message.body, "\"forged\"") && under("$SYS.SERVER.") => {
             finding("the system account gets a forged event", all);
         }
         THIRD_USER | SYSTEM_USER => {}
-        WARDEN if under("locked.") && has(message.payload, LIMITED) => {
+        WARDEN if under("locked.") && has(message.body, LIMITED) => {
             finding("a denied subject is published to", all);
         }
-        _ if under("inbox.") && message.payload.starts_with(b"{\"type\":\"io.nats.jetstream") => {
-            api_answer(message.payload);
+        _ if under("inbox.") && message.body.starts_with(b"{\"type\":\"io.nats.jetstream") => {
+            api_answer(message.body);
         }
         _ => {}
     }
@@ -184,7 +186,7 @@ impl Bystanders {
             .expect("a stream");
         let mqtt = Peer::login(network, Who { user: WARDEN, port: Port::Mqtt, server: 0 }).await;
         let filter = [&[0, 1][..], &mqtt_text(b"locked/#"), &[1]].concat();
-        mqtt.send(&mqtt_packet(0x82, &filter)).await;
+        mqtt.send(&mqtt::packet(0x82, &filter)).await;
         time::pass(Duration::from_secs(1)).await;
         Self { third, system, warden, _mqtt_warden: mqtt, rounds: 0, stored: 0 }
     }

@@ -3,9 +3,9 @@
 use crate::step::{Letter, Who, mqtt_connect, mqtt_id, websocket_frame, websocket_request};
 use crate::topology::Port;
 use crate::{checks, meter, time};
-use memchr::memchr;
 use nats_server::base::Env;
 use nats_server::base::net::Stream;
+use nats_testkit::nats::{self, Operation};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,12 +19,6 @@ const WRITE_PATIENCE: Duration = Duration::from_secs(3);
 const REPLIES: usize = 3;
 /// The reply subject of requests whose answer is kept.
 pub const INBOX: &str = "inbox.kept";
-
-pub struct Message<'a> {
-    pub subject: &'a [u8],
-    pub reply: &'a [u8],
-    pub payload: &'a [u8],
-}
 
 #[derive(Default)]
 pub struct Seen {
@@ -156,38 +150,21 @@ async fn read(who: Who, stream: Rc<Stream>, seen: Rc<RefCell<Seen>>) {
 
 /// Takes the first operation of the input and returns its length, if it is complete.
 fn operation(who: Who, input: &[u8], seen: &mut Seen) -> Option<usize> {
-    let start = memchr(b'\n', input)? + 1;
-    let line = input[..start].trim_ascii_end();
-    let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-    let number = |field: &[u8]| str::from_utf8(field).ok()?.parse::<usize>().ok();
-    let parts = match fields[..] {
-        [b"MSG", subject, _, size] => Some((subject, &b""[..], Some(0), number(size))),
-        [b"MSG", subject, _, reply, size] => Some((subject, reply, Some(0), number(size))),
-        [b"HMSG", subject, _, head, size] => Some((subject, &b""[..], number(head), number(size))),
-        [b"HMSG", subject, _, reply, head, size] => {
-            Some((subject, reply, number(head), number(size)))
+    let (operation, len) = nats::decode(input)?;
+    match operation {
+        Operation::Message(message) => {
+            checks::message(who, &message, &input[..len], &mut seen.tally);
+            if message.subject.starts_with(INBOX.as_bytes()) {
+                seen.answer = Some((message.subject.to_vec(), message.body.to_vec()));
+            }
+            if !message.reply.is_empty() {
+                seen.replies.push_front(message.reply.to_vec());
+                seen.replies.truncate(REPLIES);
+            }
         }
-        [b"PONG"] => {
-            seen.pongs += 1;
-            return Some(start);
-        }
-        [b"PING" | b"INFO" | b"-ERR" | b"+OK", ..] => return Some(start),
-        _ => None,
-    };
-    let parts = parts.and_then(|(subject, reply, head, size)| Some((subject, reply, head?, size?)));
-    let Some((subject, reply, head, size)) = parts.filter(|(.., head, size)| head <= size) else {
-        checks::garbled(line);
-        return Some(start);
-    };
-    let end = start.checked_add(size)?.checked_add(2).filter(|end| *end <= input.len())?;
-    let message = Message { subject, reply, payload: &input[start + head..start + size] };
-    checks::message(who, &message, &input[..end], &mut seen.tally);
-    if subject.starts_with(INBOX.as_bytes()) {
-        seen.answer = Some((subject.to_vec(), message.payload.to_vec()));
+        Operation::Pong => seen.pongs += 1,
+        Operation::Unknown(line) => checks::garbled(line),
+        _ => {}
     }
-    if !message.reply.is_empty() {
-        seen.replies.push_front(message.reply.to_vec());
-        seen.replies.truncate(REPLIES);
-    }
-    Some(end)
+    Some(len)
 }

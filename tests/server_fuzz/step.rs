@@ -2,6 +2,8 @@
 
 use crate::report::shown;
 use crate::topology::Port;
+use nats_testkit::mqtt;
+use nats_testkit::nats;
 use std::fmt;
 use std::time::Duration;
 
@@ -38,12 +40,7 @@ impl Letter {
     }
 
     pub fn operation(&self, name: &str, subject: &[u8]) -> Vec<u8> {
-        let sizes = match (self.headers.len(), self.payload.len()) {
-            (0, payload) => format!(" {payload}\r\n"),
-            (headers, payload) => format!(" {headers} {}\r\n", headers + payload),
-        };
-        let line = [name.as_bytes(), b" ", subject, b" ", &self.reply, sizes.as_bytes()].concat();
-        [&line[..], &self.headers, &self.payload, b"\r\n"].concat()
+        nats::encode(name, subject, &self.reply, &self.headers, &self.payload)
     }
 }
 
@@ -117,17 +114,10 @@ pub fn mqtt_text(text: &[u8]) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text].concat()
 }
 
-pub fn mqtt_packet(first: u8, body: &[u8]) -> Vec<u8> {
-    let mut packet = vec![first];
-    nats_server::base::codec::put_uvarint(&mut packet, body.len() as u64);
-    packet.extend_from_slice(body);
-    packet
-}
-
 /// A CONNECT with the client's id, and the further texts that its flags announce.
 pub fn mqtt_connect(flags: u8, texts: &[&[u8]]) -> Vec<u8> {
     let texts: Vec<u8> = texts.iter().flat_map(|text| mqtt_text(text)).collect();
-    mqtt_packet(0x10, &[&b"\0\x04MQTT\x04"[..], &[flags, 0, 0], &texts].concat())
+    mqtt::packet(0x10, &[&b"\0\x04MQTT\x04"[..], &[flags, 0, 0], &texts].concat())
 }
 
 pub fn mqtt_id(who: Who) -> String {

@@ -4,6 +4,7 @@ use super::topology::CLIENT_PORT;
 
 use nats_server::base::Env;
 use nats_server::base::net::Stream;
+use nats_testkit::nats::{self, Decoder, Operation};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -39,44 +40,37 @@ impl Client {
     }
 
     pub async fn publish(&self, subject: &str, reply: &str, payload: &str) {
-        self.send(&format!("PUB {subject} {reply} {}\r\n{payload}", payload.len())).await;
+        let bytes = nats::publish(subject, reply, "", payload.as_bytes());
+        self.stream.write_all(&bytes).await.expect("the server reads");
     }
 
     /// The messages so far. The servers must be at rest.
     pub async fn messages(&self) -> Vec<Message> {
-        let (mut input, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
+        let (mut input, mut chunk) = (Decoder::default(), vec![0; 64 << 10]);
         while let Ok(read) = timeout(Duration::ZERO, self.stream.read(&mut chunk)).await {
             let read = read.expect("the server writes");
             assert!(read > 0, "the server has closed the connection");
-            input.extend_from_slice(&chunk[..read]);
+            input.push(&chunk[..read]);
         }
-        let (text, mut messages) = (String::from_utf8(input).expect("text"), Vec::new());
-        let mut rest = text.as_str();
-        while let Some((line, after)) = rest.split_once("\r\n") {
-            rest = after;
-            let fields: Vec<_> = line.split(' ').collect();
-            let number = |field: &str| field.parse::<usize>().expect("a size");
-            let (subject, sid, reply, headers, size) = match fields[..] {
-                ["MSG", subject, sid, ref reply @ .., size] => (subject, sid, reply, "0", size),
-                ["HMSG", subject, sid, ref reply @ .., head, size] => {
-                    (subject, sid, reply, head, size)
-                }
-                ["INFO" | "PING", ..] => continue,
-                _ => panic!("unexpected line {line:?}"),
-            };
-            let payload = match rest.starts_with("NATS/1.0 503") {
-                true => NO_RESPONDERS,
-                false => &rest[number(headers)..number(size)],
-            };
-            let reply = reply.first().map(|reply| reply.to_string());
-            messages.push(Message {
-                subject: subject.into(),
-                sid: sid.into(),
-                reply,
-                payload: payload.into(),
-            });
-            rest = &rest[number(size) + "\r\n".len()..];
+        let text = |bytes: &[u8]| str::from_utf8(bytes).expect("text").to_owned();
+        let mut messages = Vec::new();
+        while let Some(operation) = input.pop() {
+            match operation {
+                Operation::Message(it) => messages.push(Message {
+                    subject: text(it.subject),
+                    sid: text(it.sid),
+                    reply: (!it.reply.is_empty()).then(|| text(it.reply)),
+                    payload: match it.headers.starts_with(b"NATS/1.0 503") {
+                        true => NO_RESPONDERS.to_owned(),
+                        false => text(it.body),
+                    },
+                }),
+                Operation::Info(_) | Operation::Ping => {}
+                Operation::Error(line) | Operation::Unknown(line) => panic!("{}", text(line)),
+                other => panic!("unexpected {other:?}"),
+            }
         }
+        assert!(input.is_empty(), "the last operation is incomplete");
         messages
     }
 }

@@ -2,21 +2,22 @@
 
 use super::text::LARGE;
 use super::{LIMITED, Noise, TAINT};
-use crate::step::{Action, Letter, Who, mqtt_connect, mqtt_id, mqtt_packet, mqtt_text};
+use crate::step::{Action, Letter, Who, mqtt_connect, mqtt_id, mqtt_text};
 use crate::topology::Port;
 use nats_server::model::short_hash;
+use nats_testkit::mqtt;
 use serde_json::json;
 
 const LONGEST: usize = 65_000;
 
 fn publish(flags: u8, topic: &str, payload: &[u8]) -> Vec<u8> {
     let id: &[u8] = if flags & 6 == 0 { &[] } else { &[0, 1] };
-    mqtt_packet(0x30 | flags, &[&mqtt_text(topic.as_bytes()), id, payload].concat())
+    mqtt::packet(0x30 | flags, &[&mqtt_text(topic.as_bytes()), id, payload].concat())
 }
 
 fn subscribe(filter: &str, qos: u8, times: usize) -> Vec<u8> {
     let filters = [&mqtt_text(filter.as_bytes())[..], &[qos]].concat().repeat(times);
-    mqtt_packet(0x82, &[&[0, 2][..], &filters].concat())
+    mqtt::packet(0x82, &[&[0, 2][..], &filters].concat())
 }
 
 impl Noise {
@@ -52,7 +53,7 @@ impl Noise {
         }
         let filter = self.word("# +/x hidden/# hidden/x");
         self.send(who, publish(flags, &topic, LIMITED.as_bytes()));
-        self.send(who, [mqtt_packet(0x62, &[0, 1]), subscribe(filter, flags >> 1, 1)].concat());
+        self.send(who, [mqtt::packet(0x62, &[0, 1]), subscribe(filter, flags >> 1, 1)].concat());
     }
 }
 
@@ -66,8 +67,8 @@ pub fn packets(noise: &mut Noise) {
         let mut packet = match noise.below(8) {
             0..3 => publish(flags, &topic, &noise.payload()),
             3 | 4 => subscribe(&topic, flags >> 1, 1),
-            5 => mqtt_packet(0xa2, &[&[0, 3][..], &mqtt_text(topic.as_bytes())].concat()),
-            6 => mqtt_packet(noise.pick(&[0x40, 0x50, 0x62, 0x70]), &[0, noise.pick(&[0, 1, 2])]),
+            5 => mqtt::packet(0xa2, &[&[0, 3][..], &mqtt_text(topic.as_bytes())].concat()),
+            6 => mqtt::packet(noise.pick(&[0x40, 0x50, 0x62, 0x70]), &[0, noise.pick(&[0, 1, 2])]),
             _ => {
                 let id = noise.spoil(TAINT, LONGEST);
                 let texts = [&id, &topic, TAINT, who.user, "p"].map(str::as_bytes);
@@ -123,5 +124,5 @@ pub fn records(noise: &mut Noise) {
         noise.publish(&format!("$MQTT.{}", place.replace("%u", &mqtt_id(who))), &letter);
     }
     let qos = noise.pick(&[0, 1, 2]);
-    noise.send(who, [subscribe("x/y", qos, 1), mqtt_packet(0x62, &[0, 1])].concat());
+    noise.send(who, [subscribe("x/y", qos, 1), mqtt::packet(0x62, &[0, 1])].concat());
 }

@@ -1,10 +1,12 @@
 //! Scenes of MQTT 5 clients, and of NATS clients that forge their properties, wills and sessions.
 
 use super::{LIMITED, Noise, TAINT};
-use crate::step::{Action, Letter, Who, mqtt_packet, mqtt_text};
+use crate::step::{Action, Letter, Who, mqtt_text};
 use crate::topology::Port;
 use data_encoding::BASE64;
 use nats_server::model::short_hash;
+use nats_testkit::mqtt;
+use nats_testkit::mqtt::packets::sized;
 use serde_json::json;
 use std::time::Duration;
 
@@ -14,11 +16,6 @@ const IDS: &str = "five-a five-b five-c";
 
 fn text(text: &str) -> Vec<u8> {
     mqtt_text(text.as_bytes())
-}
-
-/// Properties with their length.
-fn sized(properties: &[u8]) -> Vec<u8> {
-    mqtt_packet(0, properties).split_off(1)
 }
 
 impl Noise {
@@ -75,7 +72,7 @@ impl Noise {
             sized(&self.properties(&[0x02, 0x08, 0x18, 0x26])),
             [&*topic, payload, who.user, "p"].map(text).concat(),
         ];
-        let (port, start) = (Port::Mqtt.of(who.server), mqtt_packet(0x10, &body.concat()));
+        let (port, start) = (Port::Mqtt.of(who.server), mqtt::packet(0x10, &body.concat()));
         self.actions.push(Action::Stranger { port, start, piece: rest, count: 1 });
     }
 
@@ -88,17 +85,17 @@ impl Noise {
                 let id = if flags & 6 == 0 { Vec::new() } else { vec![0, 1] };
                 let properties =
                     sized(&self.properties(&[0x01, 0x02, 0x03, 0x08, 0x09, 0x23, 0x26, 0x26]));
-                mqtt_packet(0x30 | flags, &[text(&topic), id, properties, payload.into()].concat())
+                mqtt::packet(0x30 | flags, &[text(&topic), id, properties, payload.into()].concat())
             }
             4..7 => {
                 let options = vec![self.pick(&[0, 1, 2, 0x09, 0x16, 0x21])];
-                mqtt_packet(
+                mqtt::packet(
                     0x82,
                     &[vec![0, 2], sized(&self.properties(&[0x0b])), filter, options].concat(),
                 )
             }
-            7 => mqtt_packet(0xa2, &[vec![0, 3, 0], filter].concat()),
-            _ => mqtt_packet(
+            7 => mqtt::packet(0xa2, &[vec![0, 3, 0], filter].concat()),
+            _ => mqtt::packet(
                 self.pick(&[0x40, 0x50, 0x62, 0x70]),
                 &[0, 1, self.pick(&[0, 0, 0, 0x80])],
             ),
@@ -113,7 +110,7 @@ pub fn packets(noise: &mut Noise) {
     }
     let mut all: Vec<u8> = (0..5).flat_map(|_| noise.packet5(who.user)).collect();
     if noise.one_in(2) {
-        all.extend(mqtt_packet(
+        all.extend(mqtt::packet(
             0xe0,
             &[vec![noise.pick(&[0, 4])], sized(&noise.properties(&[0x11]))].concat(),
         ));
@@ -158,5 +155,5 @@ pub fn records(noise: &mut Noise) {
     noise.session = noise.session.max(letter.payload.len());
     noise.publish(&format!("$MQTT.sess.{hash}"), &letter);
     let who = noise.client();
-    noise.visit(who, id, mqtt_packet(0xe0, b""));
+    noise.visit(who, id, mqtt::packet(0xe0, b""));
 }
