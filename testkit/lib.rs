@@ -24,6 +24,8 @@ use std::time::{Duration, Instant};
 /// How long a test waits for something that must happen.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
+const POLL: Duration = Duration::from_millis(20);
+
 /// JetStream in the server's own directory.
 pub const JETSTREAM: &str = "jetstream { store_dir: \"<store>\" }\n";
 
@@ -54,6 +56,16 @@ pub fn eventually_after<T>(delay: Duration, what: &str, mut check: impl FnMut() 
             return result;
         }
         assert!(Instant::now() < end, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(POLL);
+    }
+}
+
+/// Polls until `count` has reached `goal`. Only time in which it does not grow uses up the patience.
+#[track_caller]
+pub fn eventually_reaches(goal: u64, what: &str, mut count: impl FnMut() -> u64) {
+    let mut most = count();
+    while most < goal {
+        most = eventually(what, || Some(count()).filter(|now| *now > most));
+        std::thread::sleep(POLL);
     }
 }

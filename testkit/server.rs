@@ -1,14 +1,16 @@
 //! A server process with a directory of its own. Dropping it kills the process.
 
 use super::{Client, PATIENCE, eventually, server_binary};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A free port below those that the system gives to outgoing connections.
@@ -19,7 +21,13 @@ pub fn free_port() -> u16 {
         let at =
             std::process::id().wrapping_mul(997) % 20_000 + TAKEN.fetch_add(1, Ordering::Relaxed);
         let port = 10_000 + (at % 20_000) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // A process that another test starts just now inherits this socket for a moment. It does not
+        // listen, so the server can have the port even then.
+        let probe =
+            socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
+                .unwrap();
+        sockopt::set_socket_reuseaddr(&probe, true).unwrap();
+        if bind(&probe, &SocketAddr::from(([127, 0, 0, 1], port))).is_ok() {
             return port;
         }
     }
@@ -145,6 +153,14 @@ impl Server {
         let mut response = String::new();
         socket.read_to_string(&mut response).expect("monitoring answers");
         serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+    }
+
+    /// The CPU time of the process so far. Other work on the machine does not add to it.
+    pub fn cpu_time(&self) -> Duration {
+        const TICK: Duration = Duration::from_millis(10);
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap();
+        let user_and_system = stat.rsplit_once(')').unwrap().1.split_whitespace().skip(11).take(2);
+        user_and_system.map(|ticks| TICK * ticks.parse::<u32>().unwrap()).sum()
     }
 
     /// The most memory that the process has had so far, in MiB.

@@ -8,6 +8,7 @@ use nats_testkit::jwt::Key;
 use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually, free_port};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::time::Duration;
 
 /// How often the bystander asks.
 const ROUNDS: usize = 20;
@@ -57,20 +58,32 @@ impl<'a> Watcher<'a> {
     }
 }
 
-/// Fills the stream S. Returns a request that searches it for long, and in vain.
+/// Returns a request that searches the stream S in vain. Fills S until that takes long, however
+/// fast the build and the machine are.
 fn slow_search(server: &Server, storage: &str) -> String {
+    const LONG: Duration = Duration::from_millis(300);
+    const STEP: usize = 10_000;
     let mut client = server.client("a");
     let config =
         json!({"name": "S", "subjects": ["s.>"], "allow_direct": true, "storage": storage});
     client.api_ok("STREAM.CREATE.S", &config);
-    client
-        .send((0..10_000).map(|n| format!("PUB s.a.a.a.a.a.a.{n} 0\r\n\r\n")).collect::<String>());
-    client.request("s.last", "", "");
     let filter = |bits: usize| {
         let tokens: String = (0..6).map(|at| [".a", ".*"][bits >> at & 1]).collect();
         format!("s{tokens}.none")
     };
     let body = json!({"multi_last": (0..64).map(filter).collect::<Vec<_>>()}).to_string();
+    for steps in [0..1, 1..2, 2..4, 4..8, 8..16, 16..32] {
+        for first in steps.map(|step| step * STEP) {
+            let publish = |n| format!("PUB s.a.a.a.a.a.a.{n} 0\r\n\r\n");
+            client.send((first..first + STEP).map(publish).collect::<String>());
+            client.request("s.last", "", "");
+        }
+        let before = server.cpu_time();
+        client.request("$JS.API.DIRECT.GET.S", "", &body);
+        if server.cpu_time() - before >= LONG {
+            break;
+        }
+    }
     format!("PUB $JS.API.DIRECT.GET.S ended {}\r\n{body}\r\n", body.len())
 }
 
@@ -177,7 +190,7 @@ fn compressed_lines_of_leaf_nodes_leave_threads_for_others() {
 
 #[test]
 fn checking_many_permissions_leaves_threads_for_others() {
-    const TOKENS: usize = 13;
+    const TOKENS: usize = 15;
     let token = |n: usize, at: usize| if (n >> at) & 1 == 0 { "t." } else { "*." };
     let prefix = |n| (0..TOKENS).map(|at| token(n, at)).collect::<String>();
     let denied: String = (0..1 << TOKENS).map(|n| format!("\"{}z\"\n", prefix(n))).collect();

@@ -142,15 +142,15 @@ fn a_leaf_node_expires_however_much_it_sends() {
     let (account, port) = (Key::new(Kind::Account), free_port());
     let config = operator_of(&account, "");
     let server = Server::start(&format!("{config}leafnodes {{ listen: 127.0.0.1:{port} }}"));
+    // These few bytes keep a server busy for minutes.
+    let mut infos = Vec::new();
+    s2::encode(&b"INFO {}\r\n".repeat(100_000), &mut infos);
     let expires = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 2;
     let nats = json!({"type": "user", "version": 2, "bearer_token": true, "payload": -1});
     let jwt =
         account.sign(json!({"sub": Key::new(Kind::User).public, "exp": expires, "nats": nats}));
     let mut bytes = b"INFO {\"compression\":\"s2_fast\"}\r\n".to_vec();
     s2::encode(format!("CONNECT {}\r\n", json!({"jwt": jwt})).as_bytes(), &mut bytes);
-    // These few bytes keep a server busy for minutes.
-    let mut infos = Vec::new();
-    s2::encode(&b"INFO {}\r\n".repeat(100_000), &mut infos);
     bytes.extend(infos.repeat(500));
     let mut leaf = TcpStream::connect(("127.0.0.1", port)).unwrap();
     leaf.write_all(&bytes).unwrap();

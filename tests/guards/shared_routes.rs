@@ -2,12 +2,13 @@
 
 use nats_testkit::{
     ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, cluster_of, eventually,
-    eventually_after, free_port,
+    eventually_after, eventually_reaches, free_port,
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[test]
 fn a_route_stays_open_while_its_reader_is_busy() {
@@ -113,12 +114,28 @@ fn one_delivery_to_many_sources_stays_near_the_limit() {
 }
 
 const CONGESTED: u64 = 256 << 20;
+/// Keeps the route to a stopped server open, however long a busy machine takes to fill it.
+const PATIENT: &str = "write_deadline: 600s\nping_max: 100\nmax_pending: 64MB";
+
+/// A jammed route takes a gigabyte of memory, so those tests take turns.
+fn turn_to_jam() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// The most that one route of the server has yet to write.
 fn pending(server: &Server) -> u64 {
     let routes = server.get("/routez")["routes"].take();
     let sizes = routes.as_array().unwrap().iter().map(|route| route["pending_size"].as_u64());
     sizes.flatten().max().unwrap()
+}
+
+/// Waits until a route has more than `bytes` to write, for as long as its backlog grows.
+#[track_caller]
+fn await_pending(server: &Server, bytes: u64) {
+    // Heartbeats add a few bytes for ever, which is no progress.
+    eventually_reaches(bytes >> 20, "the route fills", || pending(server) >> 20);
+    eventually("the route is full", || (pending(server) > bytes).then_some(()));
 }
 
 /// Stops the second server and congests the route to it with messages on `a`. Returns the clients
@@ -135,7 +152,7 @@ fn congest(servers: &[Server], user: &str) -> [Client; 2] {
     });
     servers[1].signal(Signal::STOP);
     publisher.send("PUB a 0\r\n\r\n".repeat(8000));
-    eventually("the route is congested", || (pending(&servers[0]) > CONGESTED).then_some(()));
+    await_pending(&servers[0], CONGESTED);
     [members, publisher]
 }
 
@@ -161,7 +178,7 @@ fn publish_large(server: &Server, login: &Value, subject: &str, reply: &str, bod
 
 #[test]
 fn no_publisher_skips_the_wait_for_a_congested_route() {
-    let servers = cluster(2, "write_deadline: 120s\nmax_pending: 64MB");
+    let servers = cluster(2, PATIENT);
     let mut bystander = servers[0].client("");
     let own = bystander.subscribe("own");
     bystander.flush();
@@ -183,7 +200,7 @@ fn a_publisher_waits_for_a_congested_route_behind_an_import() {
         A { users: [{user: a, password: a}], imports: [{stream: {account: B, subject: b}, to: a}] }
         B { users: [{user: b, password: b}], exports: [{stream: b}] }
     }"#;
-    let servers = cluster(2, &format!("write_deadline: 120s\nmax_pending: 64MB\n{accounts}"));
+    let servers = cluster(2, &format!("{PATIENT}\n{accounts}"));
     let _clients = congest(&servers, "a");
     let login = json!({"name": "exporter", "user": "b", "pass": "b"});
     let mut exporter = Client::connect(servers[0].port, &login);
@@ -193,7 +210,8 @@ fn a_publisher_waits_for_a_congested_route_behind_an_import() {
 
 #[test]
 fn publishers_that_come_and_go_do_not_close_a_congested_route() {
-    let servers = cluster(2, "write_deadline: 120s\nmax_pending: 64MB\nmax_payload: 32MB");
+    let _turn = turn_to_jam();
+    let servers = cluster(2, &format!("{PATIENT}\nmax_payload: 32MB"));
     let _clients = congest(&servers, "");
     let body = vec![b'x'; 32 << 20];
     for n in 0..12 {
@@ -213,7 +231,8 @@ fn publishers_that_come_and_go_do_not_close_a_congested_route() {
 
 #[test]
 fn api_requests_are_dropped_before_they_jam_the_system_accounts_route() {
-    let limits = "write_deadline: 600s\nping_max: 100\nmax_pending: 64MB\nmax_payload: 32MB";
+    let _turn = turn_to_jam();
+    let limits = format!("{PATIENT}\nmax_payload: 32MB");
     let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}{limits}"));
     servers[1].signal(Signal::STOP);
     let body = vec![b'x'; 31 << 20];
@@ -227,9 +246,7 @@ fn api_requests_are_dropped_before_they_jam_the_system_accounts_route() {
 
 #[test]
 fn a_user_that_waits_for_a_congested_route_can_be_removed() {
-    let config = |users: &str| {
-        format!("write_deadline: 120s\nmax_pending: 64MB\nauthorization {{ users: [{users}] }}")
-    };
+    let config = |users: &str| format!("{PATIENT}\nauthorization {{ users: [{users}] }}");
     let (a, b) = ("{user: a, password: a}", "{user: b, password: b}");
     let servers = cluster(2, &config(&format!("{a}, {b}")));
     let _clients = congest(&servers, "a");
@@ -247,9 +264,10 @@ fn a_user_that_waits_for_a_congested_route_can_be_removed() {
 
 #[test]
 fn changes_of_subscriptions_wait_before_they_close_a_route() {
+    let _turn = turn_to_jam();
     let mqtt = free_port();
-    let limits = "write_deadline: 120s\nmax_pending: 64MB\nmax_control_line: 128KB";
-    let servers = cluster_of(2, limits, |server, at, config| {
+    let limits = format!("{PATIENT}\nmax_control_line: 128KB");
+    let servers = cluster_of(2, &limits, |server, at, config| {
         if at == 0 {
             server.configure(&format!("{config}\nmqtt {{ listen: 127.0.0.1:{mqtt} }}"));
         }
@@ -264,10 +282,7 @@ fn changes_of_subscriptions_wait_before_they_close_a_route() {
             // Enough to close the route. The writes fail once the socket is shut down.
             let _ = (0..6000).try_for_each(|_| (&socket).write_all(change.as_bytes()));
         });
-        // A debug build needs about 20 s for that much.
-        eventually_after(PATIENCE, "the route is jammed", || {
-            (pending(&servers[0]) > 3 * CONGESTED).then_some(())
-        });
+        await_pending(&servers[0], 3 * CONGESTED);
         let mut device = TcpStream::connect(("127.0.0.1", mqtt)).unwrap();
         device.write_all(b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01d").unwrap();
         eventually("the device is refused", || {
@@ -291,7 +306,8 @@ fn changes_of_subscriptions_wait_before_they_close_a_route() {
 
 #[test]
 fn replication_adds_nothing_to_a_jammed_route() {
-    let limits = "write_deadline: 600s\nping_max: 100\nmax_pending: 64MB\nmax_payload: 32MB";
+    let _turn = turn_to_jam();
+    let limits = format!("{PATIENT}\nmax_payload: 32MB");
     let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}{limits}"));
     replicated(&servers, json!({"storage": "memory"}));
     let mut client = servers[0].client("a");
@@ -307,9 +323,7 @@ fn replication_adds_nothing_to_a_jammed_route() {
         client.publish("a", "", "", &body);
         published(&servers[0], &n.to_string());
     }
-    eventually("the route is jammed", || {
-        (pending(&servers[0]) > 3 * CONGESTED + (31 << 20)).then_some(())
-    });
+    await_pending(&servers[0], 3 * CONGESTED + (31 << 20));
     let before = pending(&servers[0]);
     client.publish("S", &inbox, "", &body[..8 << 20]);
     assert_eq!(client.next(sid).json()["seq"], 1);

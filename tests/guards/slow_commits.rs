@@ -2,12 +2,14 @@
 
 use nats_server::store::archive::{Entry, Writer};
 use nats_server::wire::s2;
-use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, cluster_of, eventually};
+use nats_testkit::{
+    ACCOUNTS, Client, JETSTREAM, Server, cluster, cluster_of, eventually, eventually_reaches,
+};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-/// So many subjects make a rollup with a wildcard slow.
-const SUBJECTS: u64 = 3000;
+/// So many subjects make a rollup with a wildcard slow, also in an optimised build.
+const SUBJECTS: u64 = 12_000;
 const ROLLUP: &str = "NATS/1.0\r\nNats-Rollup: sub\r\n\r\n";
 
 fn create(client: &mut Client, name: &str, mut config: Value) -> Value {
@@ -132,13 +134,9 @@ fn a_slow_source_does_not_hold_its_route() {
     near.publish("hop", "", "", "last");
     while far.next(hops).body != b"last" {}
     let all = SUBJECTS + ROLLUPS;
-    let mut stored = state(&mut far, "C")["last_seq"].as_u64().unwrap();
-    assert!(stored < all, "the route waited for all of them");
-    while stored < all {
-        stored = eventually("more are stored", || {
-            state(&mut far, "C")["last_seq"].as_u64().filter(|now| *now > stored)
-        });
-    }
+    let mut stored = || state(&mut far, "C")["last_seq"].as_u64().unwrap();
+    assert!(stored() < all, "the route waited for all of them");
+    eventually_reaches(all, "all are stored", stored);
     // Each has a subject of its own, so a repeat would have replaced its first copy.
     let state = state(&mut far, "C");
     assert_eq!([&state["messages"], &state["last_seq"]], [all; 2]);

@@ -1,8 +1,8 @@
 //! No account stops a Raft group, or makes the servers of a cluster unhealthy.
 
 use super::*;
-use nats_testkit::{PATIENCE, cluster, eventually};
-use std::time::Instant;
+use nats_testkit::{cluster, eventually};
+use std::time::Duration;
 
 fn assert_healthy(servers: &[Server]) {
     for server in servers {
@@ -95,9 +95,9 @@ fn many_waiting_pulls_do_not_slow_each_turn_of_a_replicated_consumer() {
     let at = usize::from(info["cluster"]["leader"] == "n2");
     let (mut client, long) = (servers[at].client("a"), "x".repeat(3000));
     client.subscribe("r.>");
-    let end = Instant::now() + PATIENCE;
+    let end = servers[at].cpu_time() + Duration::from_secs(10);
     for n in 0..2000 {
-        assert!(Instant::now() < end, "only {n} pulls were taken");
+        assert!(servers[at].cpu_time() < end, "only {n} pulls were taken");
         client.publish("$JS.API.CONSUMER.MSG.NEXT.S.c", &format!("r.{n}.{long}"), "", "1");
         client.flush();
     }
