@@ -4,11 +4,6 @@
 //! The oracle is `$NATS_SERVER_UPSTREAM`. Without one the tests say so and are skipped, unless
 //! `CONFORMANCE_REQUIRE=1`.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-mod oracle;
-mod skips;
-
 use nats_server::base::Env;
 use nats_server::base::fs::OsFs;
 use nats_server::config::jetstream::StoreCipher;
@@ -20,7 +15,7 @@ use nats_server::store::file::crypt::KeyRing;
 use nats_server::store::file::recover::{self, Options, Recovered};
 use nats_server::store::file::restore::{Limits, restore};
 use nats_server::store::file::snapshot::{self, Source};
-use oracle::Oracle;
+use nats_testkit::oracle::{self, Oracle};
 use serde_json::{Value, json};
 use sha2::Digest;
 use std::ops::ControlFlow;
@@ -49,9 +44,7 @@ impl Store {
         };
         let config = root.join("server.conf");
         let store = root.to_str().unwrap();
-        let text = format!(
-            "listen: \"127.0.0.1:-1\"\njetstream {{ {encryption} store_dir: {store:?} }}\n"
-        );
+        let text = format!("jetstream {{ {encryption} store_dir: {store:?} }}\n");
         std::fs::write(&config, text).unwrap();
         let keys = KeyRing::new("$G", &key.into(), &previous.into(), cipher);
         Self { root: root.to_owned(), config, keys }
@@ -109,7 +102,7 @@ fn config() -> Value {
 fn fill(oracle: &mut Oracle) {
     oracle.request(&format!("STREAM.CREATE.{STREAM}"), &config());
     for n in 1..=150_u32 {
-        let headers: &[u8] = if n % 3 == 0 { b"NATS/1.0\r\nOrder: new\r\n\r\n" } else { b"" };
+        let headers = if n % 3 == 0 { "NATS/1.0\r\nOrder: new\r\n\r\n" } else { "" };
         oracle.publish(&format!("orders.{}", n % 7), headers, format!("{n:0500}").as_bytes());
         assert_eq!(oracle.answer()["seq"], n);
     }
@@ -124,10 +117,10 @@ fn fill(oracle: &mut Oracle) {
     oracle.request(&format!("CONSUMER.DURABLE.CREATE.{STREAM}.busy"), &body);
     for n in 0..5 {
         let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.busy");
-        oracle.publish(&subject, b"", b"1");
+        oracle.publish(&subject, "", b"1");
         let message = oracle.receive();
         if n < 2 {
-            oracle.publish(&message.reply, b"", b"+ACK");
+            oracle.publish(&message.reply, "", b"+ACK");
             oracle.answer();
         }
     }
@@ -280,7 +273,7 @@ fn upstream_opens_what_was_converted() {
 /// What servers of several versions made of a stream: `conformance/golden/snapshots`.
 #[test]
 fn snapshots_of_other_versions_are_restored() {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/golden/snapshots");
+    let golden = nats_testkit::root().join("conformance/golden/snapshots");
     for version in ["2.10.25", "2.14.0", "2.15.1"] {
         let archive = std::fs::read(golden.join(format!("{version}.s2"))).unwrap();
         let expected = std::fs::read(golden.join(format!("{version}.json"))).unwrap();

@@ -4,20 +4,13 @@
 //! The oracle is `$NATS_SERVER_UPSTREAM`. Without one the test says so and is skipped, unless
 //! `CONFORMANCE_REQUIRE=1`.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-// Other tests use the rest.
-#[allow(dead_code)]
-mod oracle;
-mod skips;
-
 use nats_server::base::{Env, Rng};
 use nats_server::config::jetstream::StoreCipher;
 use nats_server::model::{FileStreamInfo, StreamConfig, StreamState, Time};
 use nats_server::store::file::crypt::KeyRing;
 use nats_server::store::file::store::{FileStore, Options};
 use nats_server::store::stream::{Filter, NewMessage, StoredMessage, StreamStore};
-use oracle::Oracle;
+use nats_testkit::oracle::{self, Oracle};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -178,10 +171,8 @@ fn upstream_opens_what_a_running_store_left_and_is_opened_again() {
             let at = format!("{encryption} {end:?}");
             let root = oracle::folder("store_files");
             let config = root.join("server.conf");
-            let text = format!(
-                "listen: \"127.0.0.1:-1\"\njetstream {{ {encryption} store_dir: {:?} }}\n",
-                root.to_str().unwrap()
-            );
+            let text =
+                format!("jetstream {{ {encryption} store_dir: {:?} }}\n", root.to_str().unwrap());
             std::fs::write(&config, text).unwrap();
             std::fs::create_dir_all(root.join("jetstream/$G/streams")).unwrap();
             let mut runs: Vec<Run> = (1..8)
@@ -209,7 +200,7 @@ fn upstream_opens_what_a_running_store_left_and_is_opened_again() {
             let mut after = Vec::new();
             for (name, _, all) in &before {
                 for n in 0..20 {
-                    oracle.publish(&format!("{name}.{}", n % 7), b"", b"from upstream");
+                    oracle.publish(&format!("{name}.{}", n % 7), "", b"from upstream");
                     oracle.answer();
                 }
                 let info = oracle.request(&format!("STREAM.INFO.{name}"), &json!({}));

@@ -4,14 +4,8 @@
 //! The oracle is `$NATS_SERVER_UPSTREAM`. Without one the test says so and is skipped, unless
 //! `CONFORMANCE_REQUIRE=1`.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
-
-// Another test uses the rest.
-#[allow(dead_code)]
-mod oracle;
-mod skips;
-
-use oracle::Oracle;
+use nats_testkit::oracle::{self, Oracle};
+use nats_testkit::server_binary;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::Path;
@@ -60,7 +54,7 @@ fn message(stream: &str, seq: u64) -> Value {
 }
 
 fn ours(args: &[&str], input: &str) -> String {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_nats-server"))
+    let mut child = Command::new(server_binary())
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -129,10 +123,8 @@ fn upstream_opens_what_is_loaded() {
             let at = format!("{encryption} index {with_index}");
             let root = oracle::folder("store_load");
             let config = root.join("server.conf");
-            let text = format!(
-                "listen: \"127.0.0.1:-1\"\njetstream {{ {encryption} store_dir: {:?} }}\n",
-                root.to_str().unwrap()
-            );
+            let text =
+                format!("jetstream {{ {encryption} store_dir: {:?} }}\n", root.to_str().unwrap());
             std::fs::write(&config, text).unwrap();
             let streams = streams();
             streams.iter().for_each(|stream| load(&root, &config, stream));
@@ -163,10 +155,7 @@ fn upstream_keeps_expiries_and_schedules() {
     let Some(binary) = oracle::binary() else { return };
     let root = oracle::folder("store_load_beside");
     let config = root.join("server.conf");
-    let text = format!(
-        "listen: \"127.0.0.1:-1\"\njetstream {{ store_dir: {:?} }}\n",
-        root.to_str().unwrap()
-    );
+    let text = format!("jetstream {{ store_dir: {:?} }}\n", root.to_str().unwrap());
     std::fs::write(&config, text).unwrap();
     let stream = json!({
         "name": "S", "subjects": ["s.*"], "num_replicas": 1,
@@ -203,7 +192,7 @@ fn upstream_keeps_expiries_and_schedules() {
     for path in &kept {
         std::fs::remove_file(path).unwrap();
     }
-    oracle.publish("s.e", b"", b"");
+    oracle.publish("s.e", "", b"");
     assert_eq!(oracle.answer()["seq"], 6);
     oracle.stop();
     use nats_server::ds::expiries::Expiries;

@@ -1,14 +1,16 @@
 //! A server process with a directory of its own. Dropping it kills the process.
 
-use super::{Client, PATIENCE, eventually};
+use super::{Client, PATIENCE, eventually, server_binary};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A free port below those that the system gives to outgoing connections.
@@ -19,7 +21,13 @@ pub fn free_port() -> u16 {
         let at =
             std::process::id().wrapping_mul(997) % 20_000 + TAKEN.fetch_add(1, Ordering::Relaxed);
         let port = 10_000 + (at % 20_000) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // A process that another test starts just now inherits this socket for a moment. It does not
+        // listen, so the server can have the port even then.
+        let probe =
+            socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
+                .unwrap();
+        sockopt::set_socket_reuseaddr(&probe, true).unwrap();
+        if bind(&probe, &SocketAddr::from(([127, 0, 0, 1], port))).is_ok() {
             return port;
         }
     }
@@ -49,6 +57,8 @@ impl Server {
 
     /// A server that is configured but not running.
     pub fn stopped(name: &str, config: &str) -> Self {
+        // This may build the server, which no deadline of the test should count.
+        server_binary();
         let (port, http, dir) = (free_port(), free_port(), TempDir::new().unwrap());
         let name = name.to_owned();
         let server = Self { port, http, open_files: None, program: None, name, dir, process: None };
@@ -64,17 +74,12 @@ impl Server {
         fs::write(self.path("server.conf"), format!("{head}\n{config}\n")).unwrap();
     }
 
-    /// The program under test.
-    pub fn binary() -> String {
-        std::env::var("GUARDS_BINARY").unwrap_or(env!("CARGO_BIN_EXE_nats-server").to_owned())
-    }
-
     /// The command that starts this server.
     pub fn command(&self) -> Command {
         let limit = self.open_files.map_or(String::new(), |files| format!("ulimit -n {files} && "));
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{limit}exec \"$0\" -c server.conf")]);
-        command.arg(self.program.clone().unwrap_or_else(|| Self::binary().into()));
+        command.arg(self.program.clone().unwrap_or_else(|| server_binary().into()));
         command.current_dir(self.dir.path());
         if self.path(CLOCK_OFFSET).exists() {
             command.env("NATS_TEST_CLOCK_OFFSET_FILE", CLOCK_OFFSET);
@@ -148,6 +153,14 @@ impl Server {
         let mut response = String::new();
         socket.read_to_string(&mut response).expect("monitoring answers");
         serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+    }
+
+    /// The CPU time of the process so far. Other work on the machine does not add to it.
+    pub fn cpu_time(&self) -> Duration {
+        const TICK: Duration = Duration::from_millis(10);
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap();
+        let user_and_system = stat.rsplit_once(')').unwrap().1.split_whitespace().skip(11).take(2);
+        user_and_system.map(|ticks| TICK * ticks.parse::<u32>().unwrap()).sum()
     }
 
     /// The most memory that the process has had so far, in MiB.
