@@ -19,8 +19,11 @@ struct Plan {
 /// Runs `diff [FILTER] [--record]`: prints every difference and a summary. `Ok(true)` when every
 /// difference is meant.
 pub(crate) fn diff(args: &[String]) -> Result<bool, String> {
-    let mut plan =
-        Plan { here: nats_testkit::server_binary().into(), filter: None, record: args.iter().any(|arg| arg == "--record") };
+    let mut plan = Plan {
+        here: nats_testkit::server_binary().into(),
+        filter: None,
+        record: args.iter().any(|arg| arg == "--record"),
+    };
     plan.filter = args.iter().find(|arg| !arg.starts_with("--")).cloned();
     let all: Vec<Suite> = suites().into_iter().filter(|suite| plan.names(&suite.name)).collect();
     // One after the other, since the first may fetch upstream's binary.

@@ -123,7 +123,10 @@ fn results(tree: &Tree, problems: &mut Vec<String>) {
     for case in &tree.cases {
         let result = tree.current(Target::Upstream, case);
         if result.is_some_and(|result| result.outcome != "passed" || result.passes < ORACLE_TIMES) {
-            problems.push(format!("{}: has not passed {ORACLE_TIMES} times in a row on the oracle", case.name));
+            problems.push(format!(
+                "{}: has not passed {ORACLE_TIMES} times in a row on the oracle",
+                case.name
+            ));
         }
     }
     for target in Target::ALL {

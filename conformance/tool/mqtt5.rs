@@ -63,7 +63,7 @@ fn has_test(folder: &Path, source: &str, path: &str) -> bool {
 /// What `check` finds wrong with the table.
 pub(crate) fn problems(root: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     let folder = root.join(TESTS);
-    let main = fs::read_to_string(folder.join("main.rs"))?;
+    let main = fs::read_to_string(folder.join("mod.rs"))?;
     let (mut seen, mut problems) = (BTreeSet::new(), Vec::new());
     for statement in read(root)? {
         let mut complain = |text: &str| problems.push(format!("{TABLE}: {}: {text}", statement.id));

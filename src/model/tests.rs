@@ -63,7 +63,7 @@ fn is_read_as_go_reads() {
         name: "B".to_owned(),
         max_age: crate::base::duration::GoDuration(5),
         mirror: Some(StreamSource { external: Some(external), ..StreamSource::default() }),
-        metadata: std::collections::BTreeMap::from([
+        metadata: crate::base::sorted::SortedMap::from([
             ("NAME".to_owned(), "kept".to_owned()),
             ("b".to_owned(), String::new()),
         ])

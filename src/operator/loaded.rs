@@ -64,7 +64,6 @@ mod tests {
     use super::*;
     use crate::auth::claims::account::Import;
     use crate::auth::claims::{Account, Claims};
-    use std::collections::BTreeSet;
     use std::sync::Once;
 
     fn known(exporter: &str, expires: i64, activation_expires: i64) -> Arc<Known> {
@@ -85,7 +84,7 @@ mod tests {
 
     #[test]
     fn only_the_latest_claims_of_an_account_count() {
-        let names = |names: &str| names.chars().map(String::from).collect::<BTreeSet<_>>();
+        let names = |names: &str| names.chars().map(String::from).collect::<SortedSet<_>>();
         let mut loaded = Loaded::default();
         loaded.insert("A".into(), known("X", 10, 20));
         loaded.insert("B".into(), known("X", 0, 20));

@@ -66,7 +66,8 @@ pub(super) mod tests {
     pub(in crate::store) fn sources() -> impl Strategy<Value = Sources> {
         let source = (any::<u64>(), any::<Vec<u8>>());
         let source = source.prop_map(|(seq, ident)| SourceState { seq, ident });
-        prop::collection::btree_map(any::<Vec<u8>>(), source, 0..4).prop_map(Sources)
+        prop::collection::btree_map(any::<Vec<u8>>(), source, 0..4)
+            .prop_map(|map| Sources(map.into_iter().collect()))
     }
 
     proptest! {

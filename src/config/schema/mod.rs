@@ -2,7 +2,7 @@
 //!
 //! The parser finds keys through the enums and matches them exhaustively, so it reads exactly the
 //! keys that are listed here. The tables of `docs/configuration.md` are generated from the same
-//! rows: `UPDATE_DOCS=1 cargo test --test configuration` rewrites them.
+//! rows: `UPDATE_DOCS=1 cargo test --test server configuration::` rewrites them.
 
 /// Declares the keys of blocks: `enum Name in "heading on the page" { rows }`. A row is
 ///

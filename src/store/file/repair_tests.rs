@@ -56,8 +56,8 @@ fn open(fs: &CrashFs, keys: Option<&KeyRing>) -> Recovered {
     recover::stream(fs, Path::new(DIR), options).unwrap()
 }
 
-fn seqs(fs: &CrashFs, keys: Option<&KeyRing>, found: &Recovered) -> BTreeSet<u64> {
-    let mut seqs = BTreeSet::new();
+fn seqs(fs: &CrashFs, keys: Option<&KeyRing>, found: &Recovered) -> SortedSet<u64> {
+    let mut seqs = SortedSet::new();
     let visit = |record: &Record<'_>| {
         assert!(seqs.insert(record.seq));
         ControlFlow::Continue(())
