@@ -66,12 +66,13 @@ impl Deadline {
     pub(super) fn pause(&self, missing: &str) -> BoxFuture<'static, ()> {
         let Self { at, began, limit } = self;
         in_time!(began.elapsed() < *limit, "{at}: after {limit:?}, {missing}");
-        back_off(*began)
+        back_off(*began, *limit)
     }
 }
 
 /// The pause between two looks grows with the wait, since looking takes the servers' processors.
-pub(super) fn back_off(began: Instant) -> BoxFuture<'static, ()> {
-    let pause = (began.elapsed() / 16).clamp(Duration::from_millis(5), Duration::from_millis(100));
+/// There is room for 500 looks within `limit`: some conditions do a step of work in each.
+pub(super) fn back_off(began: Instant, limit: Duration) -> BoxFuture<'static, ()> {
+    let pause = (began.elapsed() / 16).min(limit / 500).max(Duration::from_millis(5));
     Box::pin(tokio::time::sleep(pause))
 }

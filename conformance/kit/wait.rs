@@ -42,7 +42,7 @@ pub(crate) fn never(
             if condition().await {
                 came_to_hold(at, began + duration);
             }
-            back_off(began).await;
+            back_off(began, duration).await;
         }
     }
 }

@@ -146,8 +146,8 @@ impl Tree {
         for target in Target::ALL {
             for (name, result) in read_results(&target.path(root))? {
                 // A merge may leave two rows for a case: the one for its present source counts.
-                let case = cases.iter().find(|case| case.name == name);
-                let is_current = case.is_some_and(|case| case.hash == result.hash);
+                let case = cases.binary_search_by(|case| case.name.cmp(&name));
+                let is_current = case.is_ok_and(|at| cases[at].hash == result.hash);
                 let key = (target, name);
                 if is_current || !results.contains_key(&key) {
                     results.insert(key, result);

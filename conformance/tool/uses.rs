@@ -62,7 +62,9 @@ impl Uses {
             split(code, index, &mut items);
             let paths = items[before..].iter().flat_map(|item: &Item| &item.words.paths);
             let modules = paths.filter_map(|spoken| numbers.get(absolute(path, spoken).as_str()));
-            spoken_of.push(modules.copied().chain([index]).collect::<HashSet<usize>>());
+            let mut is_spoken_of = vec![false; files.len()];
+            modules.chain([&index]).for_each(|module| is_spoken_of[*module] = true);
+            spoken_of.push(is_spoken_of);
         }
         let (mut named, mut methods) = (HashMap::new(), HashMap::new());
         for (index, item) in items.iter().enumerate() {
@@ -72,7 +74,7 @@ impl Uses {
             }
         }
         let links = items.iter().map(|item| {
-            let sees = |home: usize| spoken_of[item.module].contains(&home);
+            let sees = |home: usize| spoken_of[item.module][home];
             let found = item.words.all.iter().filter_map(|word| named.get(word)).flatten();
             let called = item.words.members.iter().filter_map(|word| methods.get(word)).flatten();
             Links {

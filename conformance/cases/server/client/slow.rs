@@ -259,6 +259,7 @@ async fn a_producer_waits_for_a_stalled_reader(cx: Cx) {
     assert!(line.contains("[WRN]"), "{line}");
     let total = Regex::new(r" of ([0-9]+)ms - Account:\$G$").unwrap().captures(&line);
     let total = total.unwrap_or_else(|| panic!("{line}"))[1].parse::<u32>().unwrap();
-    assert!((5..100).contains(&total), "{line}");
+    assert!(total >= 5, "{line}");
+    crate::kit::in_time!(total < 100, "{line}");
     slow.expect("MSG foo 1 1024\r\n").await;
 }
