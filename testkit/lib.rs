@@ -26,6 +26,9 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 
 const POLL: Duration = Duration::from_millis(20);
 
+/// Keeps the link to a stopped server open, however long a busy machine takes to fill it.
+pub const PATIENT_LINKS: &str = "write_deadline: 600s\nping_max: 100\n";
+
 /// JetStream in the server's own directory.
 pub const JETSTREAM: &str = "jetstream { store_dir: \"<store>\" }\n";
 

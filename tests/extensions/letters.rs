@@ -2,7 +2,7 @@
 
 use super::scene::{Delivery, MS, Scene, header, statements};
 use super::{config, leader_in, metric};
-use nats_testkit::{Server, cluster, eventually, oracle};
+use nats_testkit::{PATIENT_LINKS, Server, cluster, eventually, oracle};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -522,7 +522,7 @@ fn upstream_loses_nothing_and_its_exhausted_messages_get_letters_later() {
 #[test]
 fn letters_wait_for_a_route_with_a_backlog() {
     const CONSUMERS: u64 = 80;
-    let servers = cluster(2, &format!("{}max_pending: 2MB\nwrite_deadline: 120s", config()));
+    let servers = cluster(2, &format!("{}{PATIENT_LINKS}max_pending: 2MB", config()));
     let mut s = Scene::new(&servers[0], "memory", 1);
     s.stream(&json!({}));
     let at = leader_in(&s.api("STREAM.INFO", &Value::Null));

@@ -1,6 +1,6 @@
 //! Small requests to JetStream's API pile up no answers for a slow server.
 
-use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, PATIENT_LINKS, Server, cluster, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ const FIRST: &str = r#"{"seq":1}"#;
 const LINEARIZABLE: &str = "NATS/1.0\r\nNats-Read: linearizable\r\n\r\n";
 
 fn start(size: usize) -> Vec<Server> {
-    cluster(size, &format!("{JETSTREAM}{ACCOUNTS}max_pending: 1MB\nwrite_deadline: 120s"))
+    cluster(size, &format!("{JETSTREAM}{ACCOUNTS}{PATIENT_LINKS}max_pending: 1MB"))
 }
 
 /// The most unwritten bytes on any route.

@@ -1,7 +1,7 @@
 //! What one account makes a route's reader do neither closes that route nor stops others' groups.
 
 use nats_testkit::{
-    ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, cluster, cluster_of, eventually,
+    ACCOUNTS, Client, JETSTREAM, PATIENCE, PATIENT_LINKS, Server, cluster, cluster_of, eventually,
     eventually_after, eventually_reaches, free_port,
 };
 use rustix::process::Signal;
@@ -114,8 +114,6 @@ fn one_delivery_to_many_sources_stays_near_the_limit() {
 }
 
 const CONGESTED: u64 = 256 << 20;
-/// Keeps the route to a stopped server open, however long a busy machine takes to fill it.
-const PATIENT: &str = "write_deadline: 600s\nping_max: 100\nmax_pending: 64MB";
 
 /// A jammed route takes a gigabyte of memory, so those tests take turns.
 fn turn_to_jam() -> MutexGuard<'static, ()> {
@@ -178,7 +176,7 @@ fn publish_large(server: &Server, login: &Value, subject: &str, reply: &str, bod
 
 #[test]
 fn no_publisher_skips_the_wait_for_a_congested_route() {
-    let servers = cluster(2, PATIENT);
+    let servers = cluster(2, PATIENT_LINKS);
     let mut bystander = servers[0].client("");
     let own = bystander.subscribe("own");
     bystander.flush();
@@ -200,7 +198,7 @@ fn a_publisher_waits_for_a_congested_route_behind_an_import() {
         A { users: [{user: a, password: a}], imports: [{stream: {account: B, subject: b}, to: a}] }
         B { users: [{user: b, password: b}], exports: [{stream: b}] }
     }"#;
-    let servers = cluster(2, &format!("{PATIENT}\n{accounts}"));
+    let servers = cluster(2, &format!("{PATIENT_LINKS}{accounts}"));
     let _clients = congest(&servers, "a");
     let login = json!({"name": "exporter", "user": "b", "pass": "b"});
     let mut exporter = Client::connect(servers[0].port, &login);
@@ -211,7 +209,7 @@ fn a_publisher_waits_for_a_congested_route_behind_an_import() {
 #[test]
 fn publishers_that_come_and_go_do_not_close_a_congested_route() {
     let _turn = turn_to_jam();
-    let servers = cluster(2, &format!("{PATIENT}\nmax_payload: 32MB"));
+    let servers = cluster(2, &format!("{PATIENT_LINKS}max_payload: 32MB"));
     let _clients = congest(&servers, "");
     let body = vec![b'x'; 32 << 20];
     for n in 0..12 {
@@ -232,7 +230,7 @@ fn publishers_that_come_and_go_do_not_close_a_congested_route() {
 #[test]
 fn api_requests_are_dropped_before_they_jam_the_system_accounts_route() {
     let _turn = turn_to_jam();
-    let limits = format!("{PATIENT}\nmax_payload: 32MB");
+    let limits = format!("{PATIENT_LINKS}max_payload: 32MB");
     let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}{limits}"));
     servers[1].signal(Signal::STOP);
     let body = vec![b'x'; 31 << 20];
@@ -246,7 +244,7 @@ fn api_requests_are_dropped_before_they_jam_the_system_accounts_route() {
 
 #[test]
 fn a_user_that_waits_for_a_congested_route_can_be_removed() {
-    let config = |users: &str| format!("{PATIENT}\nauthorization {{ users: [{users}] }}");
+    let config = |users: &str| format!("{PATIENT_LINKS}authorization {{ users: [{users}] }}");
     let (a, b) = ("{user: a, password: a}", "{user: b, password: b}");
     let servers = cluster(2, &config(&format!("{a}, {b}")));
     let _clients = congest(&servers, "a");
@@ -266,7 +264,7 @@ fn a_user_that_waits_for_a_congested_route_can_be_removed() {
 fn changes_of_subscriptions_wait_before_they_close_a_route() {
     let _turn = turn_to_jam();
     let mqtt = free_port();
-    let limits = format!("{PATIENT}\nmax_control_line: 128KB");
+    let limits = format!("{PATIENT_LINKS}max_control_line: 128KB");
     let servers = cluster_of(2, &limits, |server, at, config| {
         if at == 0 {
             server.configure(&format!("{config}\nmqtt {{ listen: 127.0.0.1:{mqtt} }}"));
@@ -307,7 +305,7 @@ fn changes_of_subscriptions_wait_before_they_close_a_route() {
 #[test]
 fn replication_adds_nothing_to_a_jammed_route() {
     let _turn = turn_to_jam();
-    let limits = format!("{PATIENT}\nmax_payload: 32MB");
+    let limits = format!("{PATIENT_LINKS}max_payload: 32MB");
     let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}{limits}"));
     replicated(&servers, json!({"storage": "memory"}));
     let mut client = servers[0].client("a");

@@ -2,7 +2,7 @@
 
 use nats_server::broker::hash::Seed;
 use nats_server::broker::{Account, Post, Posts};
-use nats_testkit::{ACCOUNTS, Client, Server, cluster, eventually, free_port};
+use nats_testkit::{ACCOUNTS, Client, PATIENT_LINKS, Server, cluster, eventually, free_port};
 use rustix::process::Signal;
 use std::sync::Arc;
 
@@ -132,7 +132,7 @@ fn accounts_are_answered_side_by_side_and_each_in_order() {
 
 #[test]
 fn events_of_connections_do_not_close_a_slow_route() {
-    let servers = cluster(2, &format!("{ACCOUNTS}\nmax_control_line: 1MB, write_deadline: 10m"));
+    let servers = cluster(2, &format!("{ACCOUNTS}{PATIENT_LINKS}max_control_line: 1MB"));
     let mut system = servers[1].client("sys");
     let events = system.subscribe("$SYS.ACCOUNT.A.CONNECT");
     let mut a = eventually("the interest has arrived", || {
@@ -157,7 +157,7 @@ fn events_of_connections_do_not_close_a_slow_route() {
 fn requests_of_an_account_do_not_close_a_leaf_link_of_the_system_account() {
     let port = free_port();
     let listener = format!("leafnodes {{ listen: 127.0.0.1:{port}, compression: off }}");
-    let hub = Server::start(&format!("{ACCOUNTS}write_deadline: 10m\n{listener}"));
+    let hub = Server::start(&format!("{ACCOUNTS}{PATIENT_LINKS}{listener}"));
     let remote = format!("{{url: 'nats://sys:sys@127.0.0.1:{port}', account: SYS}}");
     let mut leaf =
         Server::stopped("leaf", &format!("{ACCOUNTS}leafnodes {{ remotes: [{remote}] }}"));
