@@ -14,7 +14,7 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::case::{Body, Case, Kind};
 use crate::kit::container::{self, Skip};
-use crate::kit::{Cx, Target, is_time_out, patience, timed_out};
+use crate::kit::{Cx, TIME_IS_UP, Target, is_time_out, patience, timed_out};
 use crate::pace::{self, Pace};
 use crate::{cases, differential};
 
@@ -67,6 +67,7 @@ pub(crate) fn main(args: &[String]) -> CommandOutcome {
         Trial::ignorable_test(name, move || plan.compare(&suite))
     }));
     trials.push(Trial::test("harness::the_text_of_the_cases_is_what_runs", text_is_what_runs));
+    trials.push(Trial::test("harness::only_time_outs_are_tried_again", only_time_outs_repeat));
     if !args.list {
         let seconds = part::recorded_seconds()?;
         let place = |name: &str| pace::place(name, seconds.get(name).copied().unwrap_or(0));
@@ -319,6 +320,21 @@ fn run_once(case: &Case, target: &Target) -> Outcome {
         None => Outcome::Passed,
         Some(message) => Outcome::failure(is_late, format!("{message}\n{}", cx.logs())),
     }
+}
+
+fn only_time_outs_repeat() -> Result<(), Failed> {
+    let plan = Plan::from_env(&Arguments { list: true, ..Arguments::default() });
+    for (said, expected) in [
+        (format!("{TIME_IS_UP}: no message came"), TRIES),
+        ("called `Result::unwrap()` on an `Err` value: Elapsed(())".to_owned(), TRIES),
+        ("expected PONG, got -ERR".to_owned(), 1),
+        (format!("assertion `left == right` failed\n  left: {TIME_IS_UP}"), 1),
+    ] {
+        let text = format!("panicked at a.rs:1:1:\n{said}");
+        let fail = || Outcome::failure(is_time_out(&text), "as it should be".to_owned());
+        assert_eq!(plan.attempt("a made-up case", TRIES, fail).tries, expected, "{said}");
+    }
+    Ok(())
 }
 
 /// The tool reads the cases as text; this holds it to what the compiler sees.

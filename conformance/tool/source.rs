@@ -345,4 +345,25 @@ async fn three(cx: Cx) {}
         assert_eq!(changed("    1\n", "    2\n"), [true, false, false, false]);
         assert_eq!(changed("    1\n", "    // why\n\n    1\n"), [false; 4]);
     }
+
+    #[test]
+    fn a_hash_follows_the_case_and_not_the_kit() {
+        let hash = |in_case: u8, in_kit: u8| {
+            let root = tempfile::tempdir().unwrap();
+            let block = format!("{BLOCK}\"a_test.go\", wire one => [],\n}}\n");
+            let case = format!("{block}fn one() {{ crate::kit::wait({in_case}) }}");
+            for (path, text) in [
+                ("conformance/cases/a.rs", case),
+                ("conformance/kit/mod.rs", format!("fn wait(n: u8) {{ {in_kit}; }}")),
+                ("interop/cases/mod.rs", String::new()),
+            ] {
+                let path = root.path().join(path);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, text).unwrap();
+            }
+            Sources::read(root.path()).unwrap().cases.remove(0).hash
+        };
+        assert_eq!(hash(1, 1), hash(1, 2));
+        assert_ne!(hash(1, 1), hash(2, 1));
+    }
 }

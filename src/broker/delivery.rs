@@ -16,7 +16,6 @@ use super::sub::Subscription;
 use super::trace::{HOP, untraced};
 use crate::base::limits::OUTPUT_PER_WRITE;
 use crate::base::long_step;
-use crate::base::sorted::Sort as _;
 use crate::wire::headers;
 use crate::wire::parser::parse_size;
 use crate::wire::subject::{is_api_request, is_gateway_reply};
@@ -196,7 +195,8 @@ impl<'a> Delivery<'a> {
             };
             // Several imports may give a leaf node one message under several subjects.
             let mut same: SmallVec<[&Note; 8]> = same.iter().collect();
-            same.order_by_key(|note| note.routed_as(result));
+            // The shared sort would allocate on the path of a message.
+            same.sort_by_key(|note| note.routed_as(result));
             long_step::count(same.len() / 2);
             for alike in same.chunk_by(|one, next| one.routed_as(result) == next.routed_as(result))
             {
