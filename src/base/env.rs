@@ -1,7 +1,7 @@
 //! [`Env`] is the server's only access to the machine.
 
 use super::cache::Cache;
-use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, PipesKept};
+use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, PipesKept, Space};
 use super::limits::OPEN_FILES_SHARE;
 use super::lock::{Mutex, Rank};
 use super::net::Net;
@@ -26,6 +26,7 @@ pub struct Env {
     fs: Arc<dyn Fs>,
     /// `fs`, if that is a pool.
     pool: Option<FilePool>,
+    space: Space,
 }
 
 #[derive(Debug)]
@@ -45,6 +46,10 @@ struct Inner {
 }
 
 impl Env {
+    fn new(inner: Arc<Inner>, fs: Arc<dyn Fs>) -> Self {
+        Self { inner, space: Space::new(fs.clone()), fs, pool: None }
+    }
+
     /// The real machine.
     pub fn os() -> Self {
         let mut seed = [0; 8];
@@ -61,7 +66,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(u64::from_le_bytes(seed))),
             simulated: None,
         };
-        Self { inner: Arc::new(inner), fs, pool: None }
+        Self::new(Arc::new(inner), fs)
     }
 
     /// A machine in memory that depends only on `seed`. Create it on the runtime that uses it.
@@ -97,7 +102,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(seed)),
             simulated: Some(vars),
         };
-        Self { inner: Arc::new(inner), fs, pool: None }
+        Self::new(Arc::new(inner), fs)
     }
 
     /// Another simulated machine on this one's network, with a clock and a disk of its own.
@@ -113,13 +118,24 @@ impl Env {
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
         };
-        Self { inner: Arc::new(inner), fs, pool: None }
+        Self::new(Arc::new(inner), fs)
     }
 
     /// The same environment, with all file operations limited by `gate`.
     pub fn gated(&self, gate: &Gate) -> Self {
         let fs = Arc::new(GatedFs::new(self.fs.clone(), gate.clone()));
-        Self { inner: self.inner.clone(), fs, pool: None }
+        Self { fs, pool: None, ..self.clone() }
+    }
+
+    /// The same environment, with a [`Space`] of its own that all file operations pass.
+    pub fn with_space(&self) -> Self {
+        let space = Space::new(self.fs.clone());
+        Self { inner: self.inner.clone(), fs: Arc::new(space.clone()), pool: None, space }
+    }
+
+    /// The room on the store's volume. It has no end, unless this comes from [`Env::with_space`].
+    pub fn space(&self) -> &Space {
+        &self.space
     }
 
     /// The same environment, with open files that share a budget of descriptors. A simulated
@@ -130,7 +146,7 @@ impl Env {
         }
         let budget = usize::try_from(open_files_limit() / OPEN_FILES_SHARE).unwrap_or(usize::MAX);
         let pool = FilePool::new(self.fs, budget);
-        Self { inner: self.inner, fs: Arc::new(pool.clone()), pool: Some(pool) }
+        Self { fs: Arc::new(pool.clone()), pool: Some(pool), ..self }
     }
 
     /// The pool of an environment from [`Env::pooled`].
@@ -140,12 +156,12 @@ impl Env {
 
     /// The same environment without a gate, for reads that must not wait for a stuck disk.
     pub fn ungated(&self) -> Self {
-        Self { inner: self.inner.clone(), fs: self.inner.fs.clone(), pool: None }
+        Self::new(self.inner.clone(), self.inner.fs.clone())
     }
 
     /// The same environment with an empty file system in memory.
     pub fn in_memory(&self) -> Self {
-        Self { inner: self.inner.clone(), fs: Arc::new(MemFs::default()), pool: None }
+        Self::new(self.inner.clone(), Arc::new(MemFs::default()))
     }
 
     pub(super) fn is_simulated(&self) -> bool {

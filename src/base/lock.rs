@@ -72,6 +72,8 @@ pub enum Rank {
     LogFile,
     /// Log lines that wait to be written.
     Logger,
+    /// Held while the disk's reserve changes its size.
+    Reserve,
     /// The files of an in-memory file system, which may include the log file.
     Disk,
     /// An index of retained MQTT messages, whose copies are in the cache.

@@ -207,7 +207,8 @@ impl Server {
         // Only JetStream reaches the disk through the hub.
         let operations = usize::try_from(options.jetstream.concurrent_ios).unwrap_or(0);
         let disk = Gate::new(operations, env.clock());
-        let hub = Arc::new(Hub::new(env.gated(&disk).pooled(), log.clone(), tasks.clone()));
+        let hub =
+            Arc::new(Hub::new(env.with_space().gated(&disk).pooled(), log.clone(), tasks.clone()));
         let key = KeyPair::create(&env, Kind::Server);
         let id = key.public();
         let curve_key = CurveKeyPair::create(&env);

@@ -8,6 +8,7 @@ mod mem;
 mod os;
 mod pipes;
 mod pool;
+mod space;
 
 pub use crash::{CrashFs, Fault};
 pub use gate::{
@@ -17,6 +18,7 @@ pub use mem::MemFs;
 pub use os::{DirLock, OsFs};
 pub use pipes::PipesKept;
 pub use pool::FilePool;
+pub use space::{RESERVE, Space, is_no_room};
 
 use rustix::io::Errno;
 use std::io;
@@ -136,6 +138,14 @@ pub trait Fs: Send + Sync {
     fn available(&self, _path: &Path) -> Option<u64> {
         None
     }
+    /// All bytes of the file system that holds the path, if known.
+    fn volume_size(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+    /// Creates or extends a file to `len` bytes that take room on the disk. It may get only a part.
+    fn allocate(&self, path: &Path, len: u64) -> io::Result<()> {
+        fill(&*self.open(path, OpenMode { write: true, create: true, ..OpenMode::default() })?, len)
+    }
 
     /// Locks a directory against other processes, until the lock is dropped or the process ends.
     /// Writes nothing. Fails with [`io::ErrorKind::WouldBlock`] if another one holds the lock. A
@@ -219,6 +229,12 @@ pub fn copy_tree(source: &dyn Fs, from: &Path, target: &dyn Fs, to: &Path) -> io
     source.read_dir(from)?.iter().try_for_each(|path| {
         copy_tree(source, path, target, &to.join(path.file_name().unwrap_or_default()))
     })
+}
+
+/// [`Fs::allocate`] by writing zeros.
+fn fill(file: &dyn File, len: u64) -> io::Result<()> {
+    let end = file.len()?;
+    file.write_at(&vec![0; len.saturating_sub(end) as usize], end)
 }
 
 /// [`Fs::sync_tree`] with one sync for each file and directory.

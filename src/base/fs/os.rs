@@ -271,6 +271,20 @@ impl Fs for OsFs {
     fn available(&self, path: &Path) -> Option<u64> {
         host::available(path)
     }
+
+    fn volume_size(&self, path: &Path) -> Option<u64> {
+        host::volume_size(path)
+    }
+
+    fn allocate(&self, path: &Path, len: u64) -> io::Result<()> {
+        let file = open(path, OpenMode { write: true, create: true, ..OpenMode::default() })?;
+        match host::allocate(&file, len) {
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => {
+                super::fill(&OsFile { file, append: false }, len)
+            }
+            allocated => allocated,
+        }
+    }
 }
 
 #[cfg(test)]

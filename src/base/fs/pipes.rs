@@ -48,6 +48,11 @@ impl Fs for PipesKept {
         lock_dir(path: &Path, sharing: Sharing) -> DirLock;
         sync_together(files: &[Box<dyn File>], dirs: &[PathBuf]) -> ();
         write(path: &Path, content: &[u8], mode: u32) -> ();
+        allocate(path: &Path, len: u64) -> ();
+    }
+
+    fn volume_size(&self, path: &Path) -> Option<u64> {
+        OsFs.volume_size(path)
     }
 
     fn available(&self, path: &Path) -> Option<u64> {

@@ -84,6 +84,17 @@ pub fn available(path: &Path) -> Option<u64> {
     Some(u64::try_from(found.f_bavail).unwrap_or(0).saturating_mul(found.f_bsize.into()))
 }
 
+/// All bytes of the file system that holds the path, if known.
+pub fn volume_size(path: &Path) -> Option<u64> {
+    let found = rustix::fs::statfs(path).ok()?;
+    Some(found.f_blocks.saturating_mul(found.f_bsize.into()))
+}
+
+/// Only Linux is asked for room without writing to it.
+pub fn allocate(_file: &std::fs::File, _len: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Neither system waits for the sync of a whole file system.
 pub fn sync_file_system(_path: &Path) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())

@@ -36,6 +36,17 @@ pub fn available(path: &Path) -> Option<u64> {
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
+/// All bytes of the file system that holds the path, if known.
+pub fn volume_size(path: &Path) -> Option<u64> {
+    let found = rustix::fs::statvfs(path).ok()?;
+    Some(found.f_blocks.saturating_mul(found.f_frsize))
+}
+
+/// Gives a file room for `len` bytes without writing them. Not every file system can.
+pub fn allocate(file: &File, len: u64) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len)?)
+}
+
 /// Makes a file durable with `how`, which is one of std's two syncs.
 pub fn sync(file: &File, how: fn(&File) -> io::Result<()>) -> io::Result<()> {
     how(file)

@@ -16,7 +16,8 @@ use linux as system;
 
 pub(super) use procfs::BOOT_ID;
 pub(super) use system::{
-    available, entropy, exchange, memory, open_files_ceiling, sync, sync_file_system,
+    allocate, available, entropy, exchange, memory, open_files_ceiling, sync, sync_file_system,
+    volume_size,
 };
 
 use super::Env;
