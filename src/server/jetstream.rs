@@ -4,7 +4,7 @@ use super::Server;
 use super::room::{cache_room, promisable_memory, with_room};
 use super::store_dir::{self, StoreDirError};
 use crate::base::container::go_memory_limit;
-use crate::base::fs::FilePool;
+use crate::base::fs::{FilePool, is_no_room};
 use crate::base::limits::{CACHE_IDLE, OPEN_FILE_IDLE};
 use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::base::tasks::TaskScope;
@@ -14,6 +14,7 @@ use crate::config::accounts::AccountJetStream;
 use crate::config::feature_flags;
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::options::Options;
+use crate::jetstream::context::Ending;
 use crate::jetstream::errors::ApiError;
 use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::{Context, Identity, JetStream};
@@ -66,6 +67,13 @@ pub enum JetStreamError {
     SystemAccount,
 }
 
+impl JetStreamError {
+    /// Whether a later start may succeed once the disk has room.
+    pub(super) fn is_no_room(&self) -> bool {
+        matches!(self, Self::Cluster(error) if error.io().is_some_and(is_no_room))
+    }
+}
+
 impl Server {
     /// Recovers the store directory and starts serving, if JetStream is enabled.
     ///
@@ -112,6 +120,7 @@ impl Server {
             built_in.any(|account| account.name == name)
         };
         store_dir::remove_empty_accounts(env, &dir, stays);
+        ctx.hub.env.space().watch(&dir);
         self.wait_out_shortages(Some(&dir));
         if let Err(text) = go_memory_limit(env) {
             log.warn(format_args!(
@@ -144,6 +153,7 @@ impl Server {
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
         tasks.spawn_abortable(self.clone().release_idle_cache());
+        tasks.spawn_abortable(self.clone().watch_space());
         if let Some(pool) = ctx.hub.env.file_pool() {
             // Recovery has opened every stream.
             pool.close_all();
@@ -161,7 +171,12 @@ impl Server {
         self.0.listeners.spawn_abortable(async move {
             tokio::select! {
                 biased;
-                () = context.broken() => server.stop_jetstream().await,
+                ending = context.broken() => {
+                    server.stop_jetstream().await;
+                    if ending == Ending::UntilRoom {
+                        server.start_jetstream_with_room();
+                    }
+                }
                 () = tasks.cancelled() => {}
             }
         });
@@ -310,6 +325,17 @@ impl Server {
         with.filter_map(|one| Some((one.name.clone(), one.jetstream.clone()?))).collect()
     }
 
+    /// Starts JetStream on a running server. Returns false if only room on the disk is lacking.
+    pub(super) async fn restart_jetstream(&self, options: &Options) -> bool {
+        self.0.log.info(format_args!("Restarting JetStream"));
+        let started = self.start_jetstream(options).await;
+        match &started {
+            Ok(()) => self.0.ctx.mqtt.jetstream_started(None),
+            Err(e) => self.0.log.warn(format_args!("{e}")),
+        }
+        !started.is_err_and(|e| e.is_no_room())
+    }
+
     /// Applies reloaded options, starting or stopping JetStream as needed.
     pub(super) async fn adjust_jetstream(&self, options: &Options) {
         let log = &self.0.log;
@@ -317,11 +343,7 @@ impl Server {
             return self.stop_jetstream().await;
         }
         let Some(jetstream) = self.0.jetstream.load_full() else {
-            log.info(format_args!("Restarting JetStream"));
-            match self.start_jetstream(options).await {
-                Ok(()) => self.0.ctx.mqtt.jetstream_started(None),
-                Err(e) => log.warn(format_args!("{e}")),
-            }
+            self.restart_jetstream(options).await;
             return;
         };
         let ctx = jetstream.context();

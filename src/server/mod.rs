@@ -24,6 +24,7 @@
 mod accounts;
 pub mod cli;
 mod clustering;
+mod disk_space;
 mod ending;
 mod files;
 mod gateways;

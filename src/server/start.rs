@@ -352,7 +352,13 @@ impl Server {
         if self.0.ctx.gateways.is_some() && options.jetstream.enabled && options.routes.is_empty() {
             return Err(JetStreamError::Routes.into());
         }
-        self.start_jetstream(&options).await?;
+        match self.start_jetstream(&options).await {
+            Err(e) if e.is_no_room() => {
+                self.0.log.error(format_args!("{e}"));
+                self.start_jetstream_with_room();
+            }
+            started => started?,
+        }
         self.listen_for_mqtt().await?;
         self.listen_for_clients().await?;
         self.start_gateways().await?;

@@ -1,6 +1,6 @@
 //! State shared by all of JetStream on a server.
 
-use crate::base::fs::FilePool;
+use crate::base::fs::{FilePool, is_no_room};
 use crate::base::limits::MAX_PAYLOAD;
 use crate::base::share::ThreadShare;
 use crate::base::tasks::TaskScope;
@@ -38,6 +38,15 @@ pub struct Identity {
     pub name: String,
 }
 
+/// For how long JetStream shuts down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// Until a restart or a reload.
+    Lasting,
+    /// Until the disk has room.
+    UntilRoom,
+}
+
 /// State shared by all of JetStream on a server.
 #[derive(Debug)]
 pub struct Context {
@@ -73,7 +82,7 @@ pub struct Context {
     pub fast: Arc<Tally>,
     /// How long acks, syncs, commits and API requests take.
     pub latencies: Latencies,
-    broken: watch::Sender<bool>,
+    broken: watch::Sender<Option<Ending>>,
     /// The API of the cluster. Its type is hidden, so that no earlier room can reach up to it.
     cluster: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
@@ -113,7 +122,7 @@ impl Context {
 
     /// Signals JetStream to shut down; the server keeps running.
     pub fn end(&self) {
-        self.broken.send_replace(true);
+        self.broken.send_replace(Some(Ending::Lasting));
     }
 
     /// Creates the shared state.
@@ -161,7 +170,10 @@ impl Context {
 
     /// Shuts JetStream down after an error that all streams will meet; the server keeps running.
     pub fn disk_failed(self: &Arc<Self>, name: &str, by: &Arc<Endpoint>, error: &io::Error) {
-        if self.broken.send_replace(true) {
+        let ending = if is_no_room(error) { Ending::UntilRoom } else { Ending::Lasting };
+        let is_first =
+            |broken: &mut Option<_>| broken.is_none() && broken.replace(ending).is_none();
+        if !self.broken.send_if_modified(is_first) {
             return;
         }
         let log = &self.hub.log;
@@ -194,9 +206,10 @@ impl Context {
     }
 
     /// Completes when JetStream must shut down, for example after a write error.
-    pub async fn broken(&self) {
+    pub async fn broken(&self) -> Ending {
         // Cannot fail: `self` owns the sender.
-        let _ = self.broken.subscribe().wait_for(|is_broken| *is_broken).await;
+        let mut broken = self.broken.subscribe();
+        broken.wait_for(Option::is_some).await.ok().and_then(|it| *it).unwrap_or(Ending::Lasting)
     }
 
     /// The keys of an account's files; none when they are not encrypted.

@@ -246,6 +246,7 @@ detailed_errors! {
     stream_restore(err) 500 10062 "restore failed: {err}",
     stream_snapshot(err) 500 10064 "snapshot failed: {err}",
     stream_update(err) 500 10069 "{err}",
+    disk_full(server) 503 10023 "insufficient resources: the disk of server {server} is full",
     stream_wrong_last_msg_id(id) 400 10070 "wrong last msg ID: {id}",
     stream_wrong_last_sequence(seq) 400 10071 "wrong last sequence: {seq}",
     stream_store_failed(err) 503 10077 "{err}",

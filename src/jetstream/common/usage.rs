@@ -138,6 +138,9 @@ impl AccountContext {
             StorageType::File => "file",
             StorageType::Memory => "memory",
         };
+        if grown + size > self.disk_room(storage) {
+            return Err(errors::disk_full(&self.ctx.identity.name));
+        }
         let log = &self.ctx.hub.log;
         if grown + size > self.account_room(stream).ok_or(errors::NO_LIMITS)? {
             if !self.usage.is_full.swap(true, Ordering::Relaxed) {
@@ -162,7 +165,15 @@ impl AccountContext {
     /// Bytes by which a stream may grow.
     pub fn room(&self, stream: &StreamConfig) -> u64 {
         let server = self.server_max(stream).saturating_sub(self.ctx.usage.get(stream.storage));
-        server.min(self.account_room(stream).unwrap_or(0))
+        let disk = self.disk_room(stream.storage);
+        server.min(disk).min(self.account_room(stream).unwrap_or(0))
+    }
+
+    fn disk_room(&self, storage: StorageType) -> u64 {
+        match storage {
+            StorageType::File => self.ctx.hub.env.space().admitted(),
+            StorageType::Memory => u64::MAX,
+        }
     }
 
     /// The account's limit for a stream's kind of storage, in bytes.

@@ -152,7 +152,8 @@ impl Group {
     /// wants. Those that stay `unsaved` are for the [`Flusher`].
     pub(super) fn report_saved(&self, state: &mut State, now: Mono) -> Result<(), LogError> {
         if let Syncs::Shared(_) = self.syncs {
-            if state.unsaved.take_if(|_| state.always_synced).is_some() || state.needs_sync() {
+            let waits = state.always_synced || state.log.as_ref().is_some_and(GroupLog::needs_sync);
+            if state.unsaved.take_if(|_| waits).is_some() || state.needs_sync() {
                 self.request_sync(state);
             }
             return Ok(());

@@ -243,10 +243,19 @@ impl Group {
         }
     }
 
+    /// Whether an entry brings messages that would use up the disk's reserve, in the log and the stream.
+    fn lacks_room_for(&self, entry: &AppendEntry) -> bool {
+        self.fills_disk
+            && !self.ctx.hub.env.space().has_room_for(2 * entry.bytes().len() as u64)
+            && entry.control_entries().count() < entry.len()
+    }
+
     /// Passes input to the core.
     pub(super) fn receive(&self, state: &mut State, now: Mono, input: Input) {
         let core = &mut state.core;
         match input {
+            // As if the network had lost it: the member asks again, and catches up once there is room.
+            Input::Live(entry, _) | Input::CatchUp(entry, ..) if self.lacks_room_for(&entry) => {}
             Input::Live(entry, reply) => core.append_entry(now, Source::Live, entry, reply),
             Input::CatchUp(entry, reply, sub) => match &state.inbox {
                 // The catch-up may have been replaced while this message waited.
@@ -283,6 +292,7 @@ impl Group {
                 if state.sync_at.take_if(|at| *at <= due).is_some() {
                     self.request_sync(state);
                 }
+                state.compact_if_due(due);
                 if !state.core.is_leader() && now >= state.core.deadline() {
                     self.update_pre_voters(&mut state.core);
                 }

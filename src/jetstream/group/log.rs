@@ -90,8 +90,9 @@ impl GroupLog {
         either!(self, log => log.bytes())
     }
 
-    pub fn is_crowded(&self) -> bool {
-        matches!(self, Self::Shared(log) if log.is_crowded())
+    /// Whether the last entry may be acknowledged only after a sync, whatever the configuration says.
+    pub fn needs_sync(&self) -> bool {
+        matches!(self, Self::Shared(log) if log.needs_sync())
     }
 
     pub fn folder(&mut self) -> Option<&mut Log> {

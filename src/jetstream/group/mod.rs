@@ -114,6 +114,8 @@ pub struct Group {
     pub created: Mono,
     /// Whether the whole group began then.
     pub is_new: bool,
+    /// Whether its entries are messages for a stream's files.
+    fills_disk: bool,
     /// The member's term at that time.
     first_term: u64,
     /// See [`Group::elected_term`].
@@ -181,6 +183,7 @@ struct State {
     /// When this process wrote the last snapshot, nanoseconds since the Unix epoch.
     snapshot_at: Option<i64>,
     snapshot_took: std::time::Duration,
+    compaction: snapshots::Schedule,
     subs: Vec<Arc<Subscription>>,
 }
 
@@ -243,6 +246,8 @@ impl Group {
             ArcSwap::new(control::own_traffic(node, &account, core.peers()).unwrap_or(system));
         let group = Arc::new_cyclic(|me: &Weak<Self>| Self {
             subjects: Subjects::new(&setup.name, &mut env.rng()),
+            fills_disk: setup.storage == StorageType::File
+                && setup.labels.get("type").is_some_and(|kind| kind == "stream"),
             name: setup.name,
             account,
             created: now,
@@ -282,6 +287,7 @@ impl Group {
                     leader_since: None,
                     snapshot_at: None,
                     snapshot_took: std::time::Duration::ZERO,
+                    compaction: Default::default(),
                     subs: Vec::new(),
                 },
             ),
@@ -397,7 +403,8 @@ impl Group {
     }
 
     fn arm(&self, state: &mut State, now: Mono) {
-        let next = state.sync_at.map_or(state.core.deadline(), |at| at.min(state.core.deadline()));
+        let own = [state.sync_at, state.compaction.at].into_iter().flatten();
+        let next = own.fold(state.core.deadline(), Mono::min);
         if state.timer.is_none_or(|at| at > next) {
             // A heartbeat usually moves an election timer on, so groups look at theirs together.
             let next = Some(next.floor(TIMER_GRID)).filter(|at| *at > now).unwrap_or(next);

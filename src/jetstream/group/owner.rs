@@ -125,6 +125,8 @@ enum Waiting {
     Commit(u64, u64),
     /// A read that may start once the owner has finished the events before it.
     Read(oneshot::Sender<()>),
+    /// A moment between two events, for a snapshot.
+    Pause,
 }
 
 /// Events that the owner has yet to get.
@@ -156,6 +158,10 @@ impl EventQueue {
 
     pub fn add_read(&mut self, reader: oneshot::Sender<()>) {
         self.waiting.push_back(Waiting::Read(reader));
+    }
+
+    pub fn add_pause(&mut self) {
+        self.waiting.push_back(Waiting::Pause);
     }
 
     pub fn commit(&mut self, first: u64, last: u64) {
@@ -199,6 +205,7 @@ impl State {
         {
             event = match waiting {
                 Waiting::Event(event) => Some(event),
+                Waiting::Pause => Some(Event::Committed(Vec::new())),
                 Waiting::Read(reader) => {
                     // The reader may have given up.
                     let _ = reader.send(());
@@ -296,7 +303,7 @@ impl Group {
     pub fn queued_entries(&self) -> usize {
         let entries = |waiting: &Waiting| match waiting {
             Waiting::Commit(first, last) => (last + 1).saturating_sub(*first) as usize,
-            Waiting::Event(_) | Waiting::Read(_) => 0,
+            Waiting::Event(_) | Waiting::Read(_) | Waiting::Pause => 0,
         };
         self.state.lock().events.waiting.iter().map(entries).sum()
     }
@@ -315,6 +322,9 @@ impl Group {
             }
         };
         let (Some(event), Some(owner)) = (event, self.owner.upgrade()) else { return };
+        if matches!(&event, Event::Committed(entries) if entries.is_empty()) {
+            return self.finish_event(ApplyResult::Done, posts);
+        }
         let clock = self.ctx.hub.env.clock();
         let began = clock.now();
         let outcome = checked(|| owner.on_event(self, event, posts));
@@ -349,7 +359,7 @@ impl Group {
             state.events.consecutive += 1;
             state.events.consecutive
         });
-        if let Err(problem) = checked(|| self.compact_if_large()) {
+        if let Err(problem) = checked(|| self.compact_if_needed()) {
             return self.abort(&problem);
         }
         match next {

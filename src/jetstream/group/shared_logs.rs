@@ -2,6 +2,7 @@
 
 use super::durability::SyncRequest;
 use super::{Group, Node, checked};
+use crate::base::fs::is_no_room;
 use crate::base::host::boot_id;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::Sort as _;
@@ -17,6 +18,10 @@ use std::time::Duration;
 
 /// How often the log's space is looked at, and how long after an error.
 const RECLAIM_EVERY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+/// A full segment cuts the first time short, down to this.
+const RECLAIM_PAUSE: Duration = Duration::from_millis(5);
+/// A group's log is worth an early snapshot from this size on.
+const CROWDING_MIN: u64 = 64 << 10;
 /// A shorter `sync_interval` would keep an idle server busy.
 const SYNC_DELAY_MIN: Duration = Duration::from_millis(10);
 
@@ -60,7 +65,15 @@ impl Node {
         if options.raft_log == RaftLog::PerGroup {
             return with_layout(ctx, |layout| layout.restore_folders()).map(drop);
         }
-        let wal = with_layout(ctx, |layout| layout.open_shared(options.sync_always))?;
+        let wal = match with_layout(ctx, |layout| layout.open_shared(options.sync_always)) {
+            Err(e) if e.io().is_some_and(is_no_room) && with_layout(ctx, |it| it.has_folders()) => {
+                ctx.hub.log.warn(format_args!(
+                    "RAFT The disk has no room for a shared log; each group keeps its own until a restart"
+                ));
+                return with_layout(ctx, |layout| layout.restore_folders()).map(drop);
+            }
+            opened => opened?,
+        };
         let shared = Arc::new_cyclic(|me: &Weak<SharedLogs>| SharedLogs {
             ctx: ctx.clone(),
             node: Arc::downgrade(self),
@@ -97,7 +110,7 @@ impl SharedLogs {
         let delay = self.ctx.options.load().ack_sync_delay().max(SYNC_DELAY_MIN);
         loop {
             self.ctx.hub.env.clock().sleep(delay).await;
-            if !self.wal.is_synced() {
+            if self.wal.rest() {
                 self.request_sync(None);
             }
         }
@@ -106,13 +119,27 @@ impl SharedLogs {
     async fn reclaim_periodically(self: &Arc<Self>) {
         let clock = self.ctx.hub.env.clock();
         loop {
-            clock.sleep(RECLAIM_EVERY.0).await;
+            clock.sleep(RECLAIM_PAUSE).await;
+            clock.timeout(RECLAIM_EVERY.0, self.wal.segment_full()).await;
             let (own, now) = (self.clone(), clock.now());
-            let reclaim = move || own.wal.reclaim(now).map_err(|e| own.handle_error(&e.into()));
+            let reclaim = move || {
+                own.thin_out();
+                own.wal.reclaim(now).map_err(|e| own.handle_error(&e.into()))
+            };
             if self.wal.needs_reclaim(now) && self.ctx.tasks.blocking(reclaim).await != Some(Ok(()))
             {
                 clock.sleep(RECLAIM_EVERY.1).await;
             }
+        }
+    }
+
+    /// If too much is live, has the groups with more than their share take a snapshot. Blocks.
+    fn thin_out(&self) {
+        let (live, max) = (self.wal.live_bytes(), self.wal.live_max());
+        if let Some(node) = self.node.upgrade().filter(|_| live > max) {
+            let groups = node.groups.all();
+            let share = (max / 2 / (groups.len() as u64).max(1)).max(CROWDING_MIN);
+            groups.iter().for_each(|group| group.compact_above(share));
         }
     }
 

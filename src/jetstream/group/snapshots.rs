@@ -1,41 +1,117 @@
 //! Log compaction: replaces applied entries with a snapshot of the owner's state.
+//!
+//! A snapshot is due when the log is large, and at the latest a while after its first applied entry. So
+//! an idle group keeps no log, and a removed message does not outlast its stream's copy for long.
 
 use super::log::GroupLog;
-use super::{Group, Owner};
+use super::{Group, Owner, State, Syncs};
+use crate::base::Mono;
 use crate::base::limits::SHORT_LOG_BYTES;
 use crate::raft::core::{Checkpoint, Snapshot};
 use crate::raft::log::{Log, LogError, SnapshotWriter};
 use crate::store::stream::StoreError;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A snapshot of a log in files costs several syncs. For this long after a snapshot, the
 /// log may therefore grow to [`BUSY_GROWTH`] times its usual size.
 const BUSY_NS: u64 = 500_000_000;
 const BUSY_GROWTH: u64 = 8;
+/// An applied entry stays for the first time and a random part of the second, since groups that began
+/// together should not sync their stores together.
+const KEPT_FOR: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(30));
+/// The time from a secure erase to its snapshot.
+const SOON: Duration = Duration::from_secs(1);
+
+/// When a log is to be compacted whatever its size.
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// When the timer asks for a snapshot.
+    pub at: Option<Mono>,
+    /// A snapshot begins after the current event.
+    is_due: bool,
+    /// The log holds an erased message up to this index.
+    erased: Option<u64>,
+}
+
+impl State {
+    /// Has a snapshot begin between two events, if its time has come.
+    pub(super) fn compact_if_due(&mut self, now: Mono) {
+        if self.compaction.at.take_if(|at| *at <= now).is_some() {
+            self.compaction.is_due = true;
+            self.events.add_pause();
+        }
+    }
+
+    fn compact_by(&mut self, at: Mono) {
+        self.compaction.at = Some(self.compaction.at.map_or(at, |earlier| earlier.min(at)));
+    }
+}
 
 impl Group {
-    /// Starts a snapshot if the log is large. Call it between two events, so that the owner's state
-    /// matches the core's applied index.
-    pub(super) fn compact_if_large(self: &Arc<Self>) {
+    /// Has the entries up to `index`, which erases a message, leave the disk within seconds.
+    pub fn erase_entries(&self, index: u64) {
+        let (now, mut state) = (self.ctx.hub.env.clock().now(), self.state.lock());
+        state.compaction.erased = Some(index);
+        state.compact_by(now.after(SOON));
+        self.arm(&mut state, now);
+    }
+
+    /// Has a snapshot taken at once if the log has this many bytes on disk.
+    pub(super) fn compact_above(&self, bytes: u64) {
+        self.drive_outside_delivery(|state, now| {
+            if state.log.as_mut().is_some_and(|log| log.is_in_files() && log.bytes() >= bytes) {
+                state.compact_by(now);
+                state.compact_if_due(now);
+            }
+        });
+    }
+
+    /// Sets the timer for the applied entries that the log holds.
+    fn schedule_compaction(&self, state: &mut State, after: impl FnOnce() -> Duration) {
+        if state.compaction.at.is_none() && state.core.applied() > state.core.snapshot().index {
+            let now = self.ctx.hub.env.clock().now();
+            state.compact_by(now.after(after()));
+            self.arm(state, now);
+        }
+    }
+
+    fn kept_for(&self) -> Duration {
+        KEPT_FOR.0
+            + Duration::from_millis(self.ctx.hub.env.rng().below(KEPT_FOR.1.as_millis() as u64))
+    }
+
+    /// Starts a snapshot if the log is large or old. Call it between two events, so that the owner's
+    /// state matches the core's applied index.
+    pub(super) fn compact_if_needed(self: &Arc<Self>) {
         let Some(owner) = self.owner.upgrade() else { return };
         let (entries, bytes) = owner.log_max();
         let memory = owner.log_memory();
-        let is_large = {
+        let is_needed = {
             let mut state = self.state.lock();
             state.memory = memory;
             let is_short = state.count_memory();
             let held = state.core.applied().saturating_sub(state.core.snapshot().index);
+            let is_due = std::mem::take(&mut state.compaction.is_due);
+            // One that is due may fail to begin, as while a follower catches up.
+            let is_erasing = state.compaction.erased.is_some();
+            self.schedule_compaction(&mut state, || match (is_erasing, is_due) {
+                (true, _) => SOON,
+                (false, true) => self.kept_for() / 4,
+                (false, false) => self.kept_for(),
+            });
             let last = state.snapshot_at;
             let is_busy = || last.is_some_and(|at| self.ctx.now_ns().abs_diff(at) < BUSY_NS);
             let is_full = |log: &mut GroupLog| match log.bytes() {
                 size if is_short && !log.is_in_files() => size >= SHORT_LOG_BYTES as u64,
-                size if size < bytes => log.is_crowded() && !is_busy(),
+                size if size < bytes => false,
                 size => size / BUSY_GROWTH >= bytes || !log.is_in_files() || !is_busy(),
             };
             let is_early = || self.ctx.hub.env.buggify("early snapshot");
-            held >= entries || held > 0 && (state.log.as_mut().is_some_and(is_full) || is_early())
+            held >= entries
+                || held > 0 && (is_due || state.log.as_mut().is_some_and(is_full) || is_early())
         };
-        if is_large {
+        if is_needed {
             self.compact(owner);
         }
     }
@@ -89,10 +165,18 @@ impl Group {
         let wanted = state.core.finish_snapshot(checkpoint);
         state.snapshot_at = Some(self.ctx.now_ns());
         state.snapshot_took = clock.now().since(begun);
+        let is_erased = wanted && state.compaction.erased.take_if(|at| *at <= index).is_some();
+        if wanted && state.compaction.erased.is_none() {
+            state.compaction.at = None;
+            self.schedule_compaction(&mut state, || self.kept_for());
+        }
         let Some(writer) = writer else {
             // No sync is needed: the shared log loses the entries only after it has the snapshot.
             if let Some(log) = state.log.as_mut().filter(|_| wanted) {
                 log.save_snapshot(&snapshot, true, self.ctx.now_ns())?;
+            }
+            if let (true, Syncs::Shared(logs)) = (is_erased, &self.syncs) {
+                logs.wal.erase_removed();
             }
             state.count_memory();
             return Ok(());

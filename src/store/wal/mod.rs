@@ -10,29 +10,37 @@
 //! | `segment.rs` | the files, their keys, and reading them |
 //! | `index.rs` | where the live records are |
 //! | `writer.rs` | appending |
+//! | `busy.rs` | which logs a power cut puts in doubt |
+//! | `witness.rs` | a copy of the last mark |
 //! | `recover.rs` | opening; torn ends and damage |
 //! | `reclaim.rs` | new segments, and the removal of old ones |
 //!
 //! The first failed write or sync is final: all later ones fail, too. There is no thread or timer;
-//! the owner calls [`Wal::sync`] and [`Wal::reclaim`].
+//! the owner calls [`Wal::sync`], [`Wal::rest`] and [`Wal::reclaim`].
 
+mod busy;
 mod index;
 mod reclaim;
 mod record;
 mod recover;
 mod segment;
+mod witness;
 mod writer;
 
+use crate::base::Env;
+use crate::base::limits::LONG_STEP_TIME;
 use crate::base::lock::Mutex;
-use crate::base::sorted::SortedMap;
-use crate::base::{Env, Mono};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
+use reclaim::Waste;
 use record::{Kind, Operation};
 use segment::Reader;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use tokio::sync::Notify;
+use witness::Witness;
 use writer::Writer;
 
 /// The usual length of a segment.
@@ -51,7 +59,7 @@ pub struct Options {
     pub set_aside: PathBuf,
     /// The keys, if records are encrypted.
     pub keys: Option<Arc<KeyRing>>,
-    /// [`Wal::reclaim`] ends a segment that has reached this length.
+    /// [`Wal::reclaim`] ends a segment that has reached this length, or less on a small volume.
     pub segment_len: u64,
     /// Whether entries are synced before they are acknowledged.
     pub always_synced: bool,
@@ -72,6 +80,15 @@ pub struct Extent {
     pub last: u64,
     /// Their size on disk.
     pub bytes: u64,
+}
+
+/// An entry that was added.
+#[derive(Clone, Copy, Debug)]
+pub struct Appended {
+    /// Its size on disk.
+    pub bytes: u64,
+    /// Whether it may be acknowledged only after a sync, as the first ones after a rest.
+    pub needs_sync: bool,
 }
 
 /// Which records of a log may be gone. It is remembered until [`Wal::forget_loss`].
@@ -106,10 +123,16 @@ impl Stored {
 pub struct Wal {
     env: Env,
     options: Options,
-    /// Held while space is reclaimed. Tells since when each segment has had dead records.
-    reclaiming: Mutex<SortedMap<u32, Mono>>,
+    /// Held while space is reclaimed.
+    reclaiming: Mutex<Waste>,
+    /// The bytes of all segments when space was last looked at.
+    len: AtomicU64,
+    /// See [`Wal::erase_removed`].
+    erases: AtomicBool,
+    /// See [`Wal::segment_full`].
+    filled: Notify,
     /// Held during a sync, so that the threads which wait share the next one.
-    syncing: Mutex<()>,
+    syncing: Mutex<Witness>,
     writer: Mutex<Writer>,
 }
 
@@ -137,6 +160,8 @@ impl Wal {
         if let Some(log) = writer.names.insert(name.to_owned(), log) {
             writer.push(Operation { kind: Kind::Delete, log, number: 0 }, Some(&[]))?;
         }
+        // The sync of its first vote then serves its first entries, too.
+        writer.note_busy(log);
         Ok(log)
     }
 
@@ -150,32 +175,33 @@ impl Wal {
         Ok(())
     }
 
-    /// Adds an entry, and returns its size on disk.
-    pub fn append(&self, log: LogId, index: u64, entry: &[u8]) -> Result<u64, FileError> {
-        self.change(Kind::Entry, log, index, entry)
+    /// Adds an entry.
+    pub fn append(&self, log: LogId, index: u64, entry: &[u8]) -> Result<Appended, FileError> {
+        let mut writer = self.writer.lock();
+        let bytes = writer.change(Kind::Entry, log, index, entry)?;
+        if writer.end().offset >= self.segment_len() {
+            self.filled.notify_one();
+        }
+        Ok(Appended { bytes, needs_sync: !writer.note_busy(log) })
     }
 
     /// Sets a value.
     pub fn put(&self, log: LogId, slot: u8, value: &[u8]) -> Result<(), FileError> {
-        self.change(Kind::Value, log, slot.into(), value).map(drop)
+        self.change(Kind::Value, log, slot.into(), value)
     }
 
     /// Removes the entries after `last`.
     pub fn truncate(&self, log: LogId, last: u64) -> Result<(), FileError> {
-        self.change(Kind::Truncate, log, last, &[]).map(drop)
+        self.change(Kind::Truncate, log, last, &[])
     }
 
     /// Removes the entries up to `index`.
     pub fn trim(&self, log: LogId, index: u64) -> Result<(), FileError> {
-        self.change(Kind::Trim, log, index, &[]).map(drop)
+        self.change(Kind::Trim, log, index, &[])
     }
 
-    fn change(&self, kind: Kind, log: LogId, number: u64, body: &[u8]) -> Result<u64, FileError> {
-        let mut writer = self.writer.lock();
-        if !writer.index.has(log) {
-            return Err(writer.active.error(io::Error::other("the group's log was deleted")));
-        }
-        Ok(writer.push(Operation { kind, log, number }, Some(body))?.size())
+    fn change(&self, kind: Kind, log: LogId, number: u64, body: &[u8]) -> Result<(), FileError> {
+        self.writer.lock().change(kind, log, number, body).map(drop)
     }
 
     /// Reads an entry.
@@ -220,7 +246,7 @@ impl Wal {
 
     /// To be called once the owner has written what follows from the loss.
     pub fn forget_loss(&self, log: LogId) -> Result<(), FileError> {
-        self.change(Kind::Value, log, LOSS, &[]).map(drop)
+        self.change(Kind::Value, log, LOSS, &[])
     }
 
     /// Writes all changes, so that they survive the end of the process.
@@ -228,18 +254,23 @@ impl Wal {
         self.writer.lock().flush()
     }
 
-    /// Whether all changes would survive a power cut.
-    pub fn is_synced(&self) -> bool {
-        let writer = self.writer.lock();
-        writer.changed <= writer.mark.synced
+    /// Puts the logs to rest that have had no entry since the last call, so that a power cut leaves them
+    /// in no doubt. Returns whether a sync is needed, for that or for any change. Never waits for the disk.
+    pub fn rest(&self) -> bool {
+        let Some(mut writer) = self.writer.lock_within(LONG_STEP_TIME) else { return true };
+        let synced = writer.mark.synced;
+        writer.busy.rest(synced);
+        !writer.is_synced()
     }
 
     /// Makes all changes so far survive a power cut. Others can append meanwhile. Blocks.
     pub fn sync(&self) -> Result<(), FileError> {
         let wanted = self.writer.lock().changed;
-        let _syncing = self.syncing.lock();
+        let mut witness = self.syncing.lock();
         let mut writer = self.writer.lock();
-        if wanted <= writer.mark.synced {
+        if writer.busy.needs_mark() {
+            writer.push_mark()?;
+        } else if wanted <= writer.mark.synced {
             return Ok(());
         }
         writer.flush()?;
@@ -251,7 +282,11 @@ impl Wal {
         let mut writer = self.writer.lock();
         synced.map_err(|e| writer.fail(e))?;
         writer.mark.synced = end;
-        writer.push_mark()
+        // This mark needs no sync of its own: without it, recovery only knows less.
+        let (at, mark) = (writer.end(), writer.push_mark()?);
+        drop(writer);
+        witness.write(self.env.fs(), &self.options.dir, at, mark);
+        Ok(())
     }
 
     /// Syncs, and refuses all later changes. Reading goes on. Blocks.

@@ -2,6 +2,9 @@
 //!
 //! The oldest segments go first. A record that removes others lies behind them, so they never
 //! outlast it.
+//!
+//! The log's budget is a quarter of the room that it and the volume's free space have together. Segments
+//! shrink with it, and so does what may be live.
 
 use super::Wal;
 use super::segment::{Reader, Segment};
@@ -10,31 +13,71 @@ use crate::base::Mono;
 use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::store::file::files::FileError;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Removed data leaves the disk after this time and a second for each live MiB, which is copied then.
 const DEAD_FOR_MIN: Duration = Duration::from_secs(10);
-const DEAD_FOR_MAX: Duration = Duration::from_secs(600);
+const DEAD_FOR_MAX: Duration = Duration::from_secs(60);
+/// Erased data, and all on a disk that is nearly full, waits this fraction of that time.
+const HURRY: u32 = 20;
 /// The oldest segment is retired once at most this fraction of it is live.
 const NEARLY_DEAD: u64 = 16;
+/// The shortest segment of a small volume, and the most live bytes on a large one.
+const SEGMENT_LEN_MIN: u64 = 256 << 10;
+const LIVE_MAX: u64 = 256 << 20;
+
+/// The records that were replaced or removed.
+#[derive(Debug, Default)]
+pub struct Waste {
+    /// Since when each segment has had any.
+    since: SortedMap<u32, Mono>,
+    /// The last segment that holds erased data.
+    erased: Option<u32>,
+}
 
 impl Wal {
-    /// Whether [`Wal::reclaim`] has anything to do, or an error to report.
+    fn budget(&self) -> u64 {
+        self.env.space().free().saturating_add(self.len.load(Ordering::Relaxed)) / 4
+    }
+
+    pub(super) fn segment_len(&self) -> u64 {
+        (self.budget() / 8).max(SEGMENT_LEN_MIN).min(self.options.segment_len)
+    }
+
+    /// The live bytes above which the owner should remove entries early.
+    pub fn live_max(&self) -> u64 {
+        LIVE_MAX.min(self.budget() / 2)
+    }
+
+    /// Has what was removed so far leave the disk within seconds.
+    pub fn erase_removed(&self) {
+        self.erases.store(true, Ordering::Relaxed);
+    }
+
+    /// Completes when a segment has filled up, so that [`Wal::reclaim`] should not wait for its time.
+    pub async fn segment_full(&self) {
+        self.filled.notified().await;
+    }
+
+    /// Whether [`Wal::reclaim`] has anything to do, too much is live, or there is an error to report. Never blocks.
     pub fn needs_reclaim(&self, now: Mono) -> bool {
-        let (mut dead_since, writer) = (self.reclaiming.lock(), self.writer.lock());
-        self.last_to_retire(&writer, &mut dead_since, now).is_some()
-            || writer.end().offset >= self.options.segment_len
+        let Some(mut waste) = self.reclaiming.lock_within(Duration::ZERO) else { return true };
+        let Some(writer) = self.writer.lock_within(Duration::ZERO) else { return true };
+        self.last_to_retire(&writer, &mut waste, now).is_some()
+            || writer.end().offset >= self.segment_len()
+            || writer.index.live() > self.live_max()
             || !writer.is_flushed()
             || writer.check().is_err()
     }
 
     /// Ends a full segment and frees space. Call it a few times a second. Blocks.
     pub fn reclaim(&self, now: Mono) -> Result<(), FileError> {
-        let (mut dead_since, mut writer) = (self.reclaiming.lock(), self.writer.lock());
+        let (mut waste, mut writer) = (self.reclaiming.lock(), self.writer.lock());
         writer.flush()?;
-        let (last, end) = (self.last_to_retire(&writer, &mut dead_since, now), writer.end());
+        let (last, end) = (self.last_to_retire(&writer, &mut waste, now), writer.end());
         drop(writer);
-        if end.offset >= self.options.segment_len || last == Some(end.segment) {
+        if end.offset >= self.segment_len() || last == Some(end.segment) {
             self.roll(end.segment)?;
         }
         let Some(last) = last else { return Ok(()) };
@@ -43,7 +86,8 @@ impl Wal {
         // files go.
         self.sync()?;
         let retired = self.retire(last)?;
-        dead_since.retain(|number, _| *number > last);
+        waste.since.retain(|number, _| *number > last);
+        waste.erased.take_if(|number| *number <= last);
         self.sync()?;
         retired
             .iter()
@@ -61,29 +105,38 @@ impl Wal {
     }
 
     /// The newest of the segments that should go now.
-    fn last_to_retire(
-        &self,
-        writer: &Writer,
-        dead_since: &mut SortedMap<u32, Mono>,
-        now: Mono,
-    ) -> Option<u32> {
-        let (index, end) = (&writer.index, writer.end());
-        for number in writer.sealed.keys().chain([&end.segment]) {
-            if index.usage(*number).has_dead {
-                dead_since.entry(*number).or_insert(now);
-            }
+    fn last_to_retire(&self, writer: &Writer, waste: &mut Waste, now: Mono) -> Option<u32> {
+        let (index, end, space) = (&writer.index, writer.end(), self.env.space());
+        self.len.store(writer.len(), Ordering::Relaxed);
+        let numbers = || writer.sealed.keys().copied().chain([end.segment]);
+        for number in numbers().filter(|number| index.usage(*number).has_dead) {
+            waste.since.entry(number).or_insert(now);
+        }
+        if self.erases.swap(false, Ordering::Relaxed) {
+            waste.erased = waste.since.keys().next_back().copied();
         }
         let live = index.live();
-        let limit = DEAD_FOR_MAX.min(DEAD_FOR_MIN + Duration::from_secs(live >> 20));
-        let overdue = dead_since.iter().rfind(|(_, since)| now.since(**since) >= limit);
-        let mut dead = writer.sealed.values().map(|(_, len)| len).sum::<u64>() + end.offset - live;
+        space.set_owed(live);
+        let mut limit = DEAD_FOR_MAX.min(DEAD_FOR_MIN + Duration::from_secs(live >> 20));
+        if waste.erased.is_some() || !space.admits(0) {
+            limit /= HURRY;
+        }
+        let overdue = waste.since.iter().rfind(|(_, since)| now.since(**since) >= limit);
+        let mut dead = writer.len() - live;
         let wasteful = writer.sealed.iter().take_while(|(number, (_, len))| {
             let own = index.usage(**number).live;
-            let goes = own <= len / NEARLY_DEAD || dead > live.max(2 * self.options.segment_len);
+            let goes = own <= len / NEARLY_DEAD || dead > live.max(2 * self.segment_len());
             dead -= len - own;
             goes
         });
-        wasteful.last().map(|(number, _)| *number).max(overdue.map(|(number, _)| *number))
+        let due =
+            wasteful.last().map(|(number, _)| *number).max(overdue.map(|(number, _)| *number))?;
+        let mut copied = 0;
+        let fits = |number: &u32| {
+            copied += index.usage(*number).live;
+            *number <= due && (copied == 0 || space.has_room_for(copied))
+        };
+        numbers().take_while(fits).last()
     }
 
     /// Copies the live records of the sealed segments up to `last` to the end. Returns the segments in

@@ -15,11 +15,15 @@ use crate::store::file::hash::{HASH_LEN, KeyedHash};
 /// The length of a record without its body.
 pub const HEADER_LEN: usize = 36;
 const MAGIC: [u8; 2] = *b"WL";
+/// The number of a [`Kind::Begin`] whose body is the [`Position`] at which the records of the earlier
+/// segments end.
+pub const RESUMES: u64 = 0;
 
 /// What a record means, and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The first record of a segment. The number is the format, the body a key file or empty.
+    /// The first record of a segment. The number is the format, the body a key file or empty. A start
+    /// that keeps the earlier segments adds one with the number [`RESUMES`].
     Begin,
     /// The last record of a segment, written once the next segment exists durably.
     End,
@@ -42,6 +46,16 @@ pub enum Kind {
 pub struct Position {
     pub segment: u32,
     pub offset: u64,
+}
+
+impl Position {
+    pub fn encode(self) -> Vec<u8> {
+        [&self.segment.to_le_bytes()[..], &self.offset.to_le_bytes()].concat()
+    }
+
+    pub fn decode(cursor: &mut Cursor<'_>) -> Option<Self> {
+        Some(Self { segment: cursor.u32()?, offset: cursor.u64()? })
+    }
 }
 
 /// What a record does.
@@ -117,28 +131,34 @@ pub struct Mark {
     pub since: Position,
     /// The logs with records since then.
     pub writers: SortedSet<LogId>,
+    /// The logs that are busy (`busy.rs`); `None` if any may be, unless `always_synced`.
+    pub busy: Option<SortedSet<LogId>>,
 }
 
 impl Mark {
-    pub fn encode(&self) -> Vec<u8> {
+    /// The record's number and body. The busy logs follow the writers, and the number is one more than
+    /// their count. So a release that knows none takes them for writers, which does no harm.
+    pub fn encode(&self) -> (u64, Vec<u8>) {
         let mut out = self.boot.unwrap_or_default().to_vec();
         out.push(self.always_synced.into());
         out.extend(self.first_segment.to_le_bytes());
-        for position in [self.synced, self.since] {
-            out.extend(position.segment.to_le_bytes());
-            out.extend(position.offset.to_le_bytes());
+        out.extend([self.synced, self.since].into_iter().flat_map(Position::encode));
+        for logs in [Some(&self.writers), self.busy.as_ref()].into_iter().flatten() {
+            out.extend(logs.iter().flat_map(|log| log.0.to_le_bytes()));
         }
-        out.extend(self.writers.iter().flat_map(|log| log.0.to_le_bytes()));
-        out
+        (self.busy.as_ref().map_or(0, |busy| busy.len() as u64 + 1), out)
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(number: u64, bytes: &[u8]) -> Option<Self> {
         let mut cursor = Cursor::new(bytes);
         let boot = Some(cursor.array()?).filter(|boot| *boot != [0; 16]);
         let (always_synced, first_segment) = (cursor.u8()? != 0, cursor.u32()?);
-        let mut position = || Some(Position { segment: cursor.u32()?, offset: cursor.u64()? });
-        let (synced, since) = (position()?, position()?);
-        let writers = std::iter::from_fn(|| cursor.u64().map(LogId)).collect();
-        Some(Self { boot, always_synced, first_segment, synced, since, writers })
+        let (synced, since) = (Position::decode(&mut cursor)?, Position::decode(&mut cursor)?);
+        let logs: Vec<_> = std::iter::from_fn(|| cursor.u64().map(LogId)).collect();
+        let busy_len = usize::try_from(number.saturating_sub(1)).ok()?;
+        let (writers, busy) = logs.split_at(logs.len().checked_sub(busy_len)?);
+        let (writers, busy) = (writers.iter().copied().collect(), busy.iter().copied().collect());
+        let busy = (number > 0).then_some(busy);
+        Some(Self { boot, always_synced, first_segment, synced, since, writers, busy })
     }
 }

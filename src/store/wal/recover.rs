@@ -1,18 +1,22 @@
-//! Opens the log: reads all segments, and copies what is live into a new one.
+//! Opens the log: reads all segments, and begins a new one.
 //!
 //! The old files are never changed, and the new one counts only once it is whole. So a crash during
-//! recovery loses nothing, not even the evidence of a loss. The copy has the configured key.
+//! recovery loses nothing, not even the evidence of a loss. What is live is copied into the new segment,
+//! with the configured key. If room is short, the old segments stay instead, unless they are damaged or
+//! have another key.
 //!
 //! After a reboot, bad bytes beyond the last synced position are a torn end: all from there on is
 //! dropped. Other bad bytes are damage, and reading resumes at the next sound header. A damaged body
 //! concerns only its own record. For lost headers, the next mark tells whose they may have been.
 
 use super::index::{Index, Location};
-use super::record::{HEADER_LEN, Kind, Mark, Operation, Position};
+use super::record::{HEADER_LEN, Kind, Mark, Operation, Position, RESUMES};
 use super::segment::{self, Reader, Segment, UNPUBLISHED};
+use super::witness::Witness;
 use super::writer::Writer;
 use super::{LOSS, LogId, Loss, NAME, Options, Wal};
 use crate::base::Env;
+use crate::base::codec::Cursor;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::store::file::files::FileError;
@@ -38,7 +42,7 @@ struct Scan {
     records: Vec<(Location, Operation)>,
     marks: Vec<(Position, Mark)>,
     flaws: SortedMap<Position, Flaw>,
-    /// The ends of the segments that lack their last record.
+    /// The ends of the segments that lack their last record, and where a torn end begins.
     open_ends: Vec<Position>,
     /// The last segment that is known to have existed.
     last_segment: u32,
@@ -69,12 +73,19 @@ impl Scan {
                 self.flaws.insert(at, Flaw::Body);
             }
             match header.operation.kind {
+                Kind::Begin if header.operation.number == RESUMES => {
+                    let end = body.and_then(|body| Position::decode(&mut Cursor::new(body)));
+                    end.into_iter().for_each(|end| self.skip(end, segment.number));
+                }
                 Kind::Begin => {}
                 Kind::End => {
                     self.last_segment = segment.number.saturating_add(1);
                     return Ok(());
                 }
-                Kind::Mark => self.marks.extend(body.and_then(Mark::decode).map(|mark| (at, mark))),
+                Kind::Mark => {
+                    let mark = body.and_then(|body| Mark::decode(header.operation.number, body));
+                    self.marks.extend(mark.map(|mark| (at, mark)));
+                }
                 _ => self.records.push((record, header.operation)),
             }
             at.offset += record.size();
@@ -86,12 +97,29 @@ impl Scan {
         Ok(())
     }
 
-    /// Drops what is retired or torn, so that the remaining flaws are damage. Returns what any log
-    /// may have lost, whether it has flaws or not.
-    fn settle(&mut self, segments: &mut Vec<(Segment, u64)>, options: &Options) -> Option<Loss> {
-        let Some((marked, last)) = self.marks.last().cloned() else { return Some(Loss::Damage) };
+    /// Drops what an earlier start has dropped: all from `end` up to the segment that it began.
+    fn skip(&mut self, end: Position, segment: u32) {
+        let stays = |at: &Position| *at < end || at.segment >= segment;
+        self.records.retain(|(at, _)| stays(&at.position()));
+        self.flaws.retain(|at, _| stays(at));
+        self.open_ends.retain(stays);
+    }
+
+    /// Adds the witness's mark, if the segments have lost it.
+    fn add_witness(&mut self, (at, mark): (Position, Mark)) {
+        if self.marks.last().is_none_or(|(last, _)| *last < at) {
+            self.last_segment = self.last_segment.max(at.segment);
+            self.marks.push((at, mark));
+        }
+    }
+
+    /// Drops what is retired or torn, so that the remaining flaws are damage or an interrupted write.
+    /// Returns whether the machine may have lost what was not synced.
+    fn settle(&mut self, segments: &mut Vec<(Segment, u64)>, options: &Options) -> bool {
+        let Some((marked, last)) = self.marks.last().cloned() else { return true };
         let newest = self.records.last().map_or(marked, |(at, _)| at.position().max(marked));
-        let cut_short = self.open_ends.iter().filter(|end| end.segment < newest.segment);
+        let cut_short =
+            self.open_ends.iter().filter(|end| end.segment < newest.segment || **end < last.synced);
         self.flaws.extend(cut_short.map(|end| (*end, Flaw::Hole)));
         segments.retain(|(segment, _)| segment.number >= last.first_segment);
         self.flaws.retain(|at, _| at.segment >= last.first_segment);
@@ -106,24 +134,38 @@ impl Scan {
         if let Some(segment) = (last.first_segment..=self.last_segment).find(is_missing) {
             self.flaws.insert(Position { segment, offset: 0 }, Flaw::MissingFile);
         }
-        (!is_same_boot && !last.always_synced).then_some(Loss::Unsynced)
+        self.open_ends.retain(|at| stays(*at));
+        self.open_ends.extend(torn);
+        !is_same_boot
     }
 
-    /// What each of the `logs` may have lost, at least `of_all`.
-    fn losses(&self, logs: Vec<LogId>, mut of_all: Option<Loss>) -> Vec<(LogId, Loss)> {
+    /// What each of the `logs` may have lost.
+    fn losses(&self, logs: Vec<LogId>, is_rebooted: bool) -> Vec<(LogId, Loss)> {
+        let is_interrupted = self.flaws.values().any(|flaw| *flaw == Flaw::Incomplete);
+        let last = self.marks.last().map(|(_, mark)| mark);
+        let was_unsynced = |log: &LogId| match last {
+            Some(Mark { busy: Some(busy), .. }) => {
+                (is_rebooted || is_interrupted) && busy.contains(log)
+            }
+            // No witness tells such a log's interrupted write from a cut.
+            _ => is_interrupted || is_rebooted && last.is_some_and(|mark| !mark.always_synced),
+        };
+        let mut are_all_damaged = last.is_none();
         let mut damaged = SortedSet::<LogId>::new();
         for (at, flaw) in &self.flaws {
             let next = self.marks.get(self.marks.partition_point(|(marked, _)| marked < at));
             match (flaw, next) {
-                (Flaw::Body, _) => {}
-                (Flaw::Incomplete, _) => of_all = of_all.max(Some(Loss::Unsynced)),
+                (Flaw::Body | Flaw::Incomplete, _) => {}
                 (Flaw::Hole, Some((_, mark))) if mark.since <= *at => {
                     damaged.extend(mark.writers.iter().copied())
                 }
-                (Flaw::Hole | Flaw::MissingFile, _) => of_all = Some(Loss::Damage),
+                (Flaw::Hole | Flaw::MissingFile, _) => are_all_damaged = true,
             }
         }
-        let loss = |log| Some((log, damaged.contains(&log).then_some(Loss::Damage).or(of_all)?));
+        let loss = |log| match are_all_damaged || damaged.contains(&log) {
+            true => Some((log, Loss::Damage)),
+            false => was_unsynced(&log).then_some((log, Loss::Unsynced)),
+        };
         logs.into_iter().filter_map(loss).collect()
     }
 }
@@ -138,7 +180,7 @@ impl Wal {
     }
 
     /// Opens the log in a folder, which may be empty. Also returns where damaged segments are kept now.
-    /// Takes as much free space as the live records have. Blocks.
+    /// Blocks.
     ///
     /// # Errors
     /// On an I/O error, or if a key is missing or wrong.
@@ -152,11 +194,22 @@ impl Wal {
             scan.read(&segment, len)?;
             segments.push((segment, len));
         }
-        let of_all = scan.settle(&mut segments, &options);
+        Witness::read(fs, &options.dir).into_iter().for_each(|mark| scan.add_witness(mark));
+        let is_rebooted = scan.settle(&mut segments, &options);
         segments.iter_mut().try_for_each(|(segment, _)| segment.read_beginning(keys))?;
         let mut index = Index::default();
         scan.records.drain(..).for_each(|(at, operation)| index.apply(operation, at));
-        let losses = scan.losses(index.logs(), of_all);
+        let losses = scan.losses(index.logs(), is_rebooted);
+        let flawed = scan.flaws.iter().filter(|(_, flaw)| **flaw != Flaw::Incomplete);
+        let mut damaged: SortedSet<u32> = flawed.map(|(at, _)| at.segment).collect();
+        let has_key = |(segment, _): &(Segment, u64)| {
+            segment.key.as_ref().map_or(keys.is_none(), |key| key.is_current())
+        };
+        // The streams need room for the same entries.
+        let is_short = !env.space().admits(index.live()) || env.buggify("start in place");
+        let kept_end = scan.open_ends.iter().min().zip(scan.marks.last());
+        let kept_end =
+            kept_end.filter(|_| is_short && damaged.is_empty() && segments.iter().all(has_key));
         let new = Segment::create(env, &options.dir, scan.last_segment, keys)?;
         let mut writer = Writer::new(index, new, &options);
         writer.sealed =
@@ -164,37 +217,73 @@ impl Wal {
         let wal = Self {
             env: env.clone(),
             options,
-            reclaiming: Mutex::new(Rank::WalReclaim, SortedMap::new()),
-            syncing: Mutex::new(Rank::WalSync, ()),
+            reclaiming: Mutex::new(Rank::WalReclaim, Default::default()),
+            len: 0.into(),
+            erases: false.into(),
+            filled: Default::default(),
+            syncing: Mutex::new(Rank::WalSync, Witness::default()),
             writer: Mutex::new(Rank::Wal, writer),
         };
         // The unfinished copy may be what fills the disk.
         let remove_copy = |_: &FileError| _ = fs.remove_file(&wal.options.dir.join(UNPUBLISHED));
-        let mut damaged = wal.rewrite(scan.last_segment, losses).inspect_err(remove_copy)?;
-        let flawed = scan.flaws.iter().filter(|(_, flaw)| **flaw != Flaw::Incomplete);
-        damaged.extend(flawed.map(|(at, _)| at.segment));
-        let kept = wal.discard(files, &damaged)?;
+        let begun = match kept_end {
+            Some((end, (_, mark))) => wal.resume(*end, mark.first_segment, losses),
+            None => wal.rewrite(scan.last_segment, losses).map(|more| damaged.extend(more)),
+        };
+        begun.and_then(|()| wal.publish()).inspect_err(remove_copy)?;
+        let first = wal.writer.lock().mark.first_segment;
+        let kept =
+            wal.discard(files.into_iter().filter(|(number, _)| *number < first), &damaged)?;
         Ok((wal, kept))
+    }
+
+    /// Goes on after the segments from `first` on, whose records end at `end`.
+    fn resume(
+        &self,
+        end: Position,
+        first: u32,
+        losses: Vec<(LogId, Loss)>,
+    ) -> Result<(), FileError> {
+        let mut writer = self.writer.lock();
+        // The last process may have ended before it synced them.
+        for (segment, _) in writer.sealed.values() {
+            segment.file.sync_data().map_err(|e| segment.error(e))?;
+        }
+        writer.push(Operation::general(Kind::Begin, RESUMES), Some(&end.encode()))?;
+        drop(writer);
+        self.take_stock(losses)?;
+        let mut writer = self.writer.lock();
+        (writer.mark.first_segment, writer.mark.synced) = (first, writer.end());
+        writer.push_mark().map(drop)
     }
 
     /// Replaces the segments up to `last` by the new one. Returns those with damaged live records.
     fn rewrite(&self, last: u32, losses: Vec<(LogId, Loss)>) -> Result<SortedSet<u32>, FileError> {
-        for (log, loss) in losses {
-            if self.loss(log)? < Some(loss) {
-                self.change(Kind::Value, log, LOSS, &[loss as u8])?;
-            }
-        }
-        self.read_names()?;
+        self.take_stock(losses)?;
         let damaged = self.copy_forward(last)?;
         let mut writer = self.writer.lock();
         writer.mark.synced = writer.end();
         drop(writer);
         self.retire(last)?;
+        Ok(damaged)
+    }
+
+    fn take_stock(&self, losses: Vec<(LogId, Loss)>) -> Result<(), FileError> {
+        for (log, loss) in losses {
+            if self.loss(log)? < Some(loss) {
+                self.change(Kind::Value, log, LOSS, &[loss as u8])?;
+            }
+        }
+        self.read_names()
+    }
+
+    /// Makes the new segment count.
+    fn publish(&self) -> Result<(), FileError> {
         let mut writer = self.writer.lock();
         writer.flush()?;
         writer.active.publish(self.env.fs(), &self.options.dir)?;
         writer.mark.synced = writer.end();
-        Ok(damaged)
+        Ok(())
     }
 
     /// Finds the newest log of each name, and deletes all others.
@@ -217,7 +306,7 @@ impl Wal {
     /// Removes the old segments, but sets the `damaged` ones aside.
     fn discard(
         &self,
-        files: Vec<(u32, PathBuf)>,
+        files: impl Iterator<Item = (u32, PathBuf)>,
         damaged: &SortedSet<u32>,
     ) -> Result<Vec<PathBuf>, FileError> {
         let (fs, place, mut kept) = (self.env.fs(), &self.options.set_aside, Vec::new());

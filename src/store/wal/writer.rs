@@ -1,5 +1,6 @@
 //! Appends records to the newest segment.
 
+use super::busy::Busy;
 use super::index::{Index, Location};
 use super::record::{HEADER_LEN, Header, Kind, Mark, Operation, Position};
 use super::segment::Segment;
@@ -29,6 +30,7 @@ pub struct Writer {
     buffer: Vec<u8>,
     /// The next mark.
     pub mark: Mark,
+    pub busy: Busy,
     /// The end of the last record that needs a sync.
     pub changed: Position,
     /// Why nothing more can be written.
@@ -45,6 +47,7 @@ impl Writer {
             names: SortedMap::new(),
             sealed: SortedMap::new(),
             mark: Mark { boot, always_synced, since: start, ..Mark::default() },
+            busy: Busy::default(),
             active: Arc::new(active),
             written,
             buffer: Vec::new(),
@@ -103,12 +106,44 @@ impl Writer {
         Ok(at)
     }
 
-    /// Appends the mark. It needs no sync of its own: without it, recovery only knows less.
-    pub fn push_mark(&mut self) -> Result<(), FileError> {
-        self.push(Operation::general(Kind::Mark, 0), Some(&self.mark.encode()))?;
+    /// Appends a record of a log that exists, and returns its size.
+    pub fn change(
+        &mut self,
+        kind: Kind,
+        log: LogId,
+        number: u64,
+        body: &[u8],
+    ) -> Result<u64, FileError> {
+        if !self.index.has(log) {
+            return Err(self.active.error(io::Error::other("the group's log was deleted")));
+        }
+        Ok(self.push(Operation { kind, log, number }, Some(body))?.size())
+    }
+
+    /// Appends the mark, and returns its number and body.
+    pub fn push_mark(&mut self) -> Result<(u64, Vec<u8>), FileError> {
+        self.mark.busy = Some(self.busy.logs());
+        let (number, body) = self.mark.encode();
+        self.push(Operation::general(Kind::Mark, number), Some(&body))?;
         self.mark.writers.clear();
         self.mark.since = self.end();
-        Ok(())
+        self.busy.listed(self.mark.since);
+        Ok((number, body))
+    }
+
+    /// Notes that a log has just got an entry. Returns whether that may be acknowledged before a sync.
+    pub fn note_busy(&mut self, log: LogId) -> bool {
+        !self.mark.always_synced && self.busy.note(log, self.changed, self.mark.synced)
+    }
+
+    /// Whether a sync would add nothing.
+    pub fn is_synced(&self) -> bool {
+        self.changed <= self.mark.synced && !self.busy.needs_mark()
+    }
+
+    /// The bytes of all segments.
+    pub fn len(&self) -> u64 {
+        self.sealed.values().map(|(_, len)| len).sum::<u64>() + self.end().offset
     }
 
     pub fn is_flushed(&self) -> bool {
@@ -127,7 +162,7 @@ impl Writer {
             rest => self.active.file.append_vectored(&[&self.buffer, rest]),
         };
         if let Err(error) = written {
-            // Half a record would look like a file that was cut, and put all logs in doubt.
+            // Half a record would put the busy logs in doubt.
             _ = self.active.file.set_len(self.written);
             return Err(self.fail(error));
         }

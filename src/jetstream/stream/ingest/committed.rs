@@ -257,6 +257,9 @@ impl Turn<'_> {
                 // Erasing rewrites a part of a file.
                 pace.admit(!delete.no_erase)?;
                 self.apply_delete(&delete);
+                if let Some(group) = self.stream.group().filter(|_| !delete.no_erase) {
+                    group.erase_entries(index);
+                }
             }
             Some(Entry::Gap(gap)) => self.apply_gap(gap)?,
             None => return Err(self.unknown_entry(data)),

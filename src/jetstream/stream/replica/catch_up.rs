@@ -160,6 +160,11 @@ impl Replica {
             if status.commit >= status.last.1 {
                 group.step_down(None);
             }
+            // A repair begins by removing the messages.
+            if !self.is_damaged() && !stream.ctx.hub.env.space().admits(0) {
+                clock.sleep(PAUSE).await;
+                continue;
+            }
             let mut source = String::new();
             if group.leader().is_none_or(|leader| leader == status.id) {
                 let others: Vec<_> = status.peers.iter().filter(|it| it.id != status.id).collect();
@@ -220,7 +225,9 @@ impl Replica {
             stream.clear_damage_mark();
             self.lifecycle.apply_for(group, Transition::BeginRepair);
         }
-        if !stream.store_fetched(parts.iter().copied()) {
+        let fits =
+            stream.ctx.hub.env.space().has_room_for(parts.iter().map(|it| it.len() as u64).sum());
+        if !fits || !stream.store_fetched(parts.iter().copied()) {
             Progress::Refused
         } else if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
             Progress::Complete

@@ -26,9 +26,6 @@ const INFO: u8 = 0;
 const STATE: u8 = 1;
 const SNAPSHOT: u8 = 2;
 
-/// While all logs together exceed the first size, those above the second should be compacted.
-const CROWDED: (u64, u64) = (256 << 20, 1 << 20);
-
 /// What a memory log loses with its process.
 #[derive(Default)]
 struct Memory {
@@ -48,6 +45,8 @@ pub struct SharedLog {
     base: u64,
     last: u64,
     bytes: u64,
+    /// See [`SharedLog::needs_sync`].
+    needs_sync: bool,
     /// When this process appended the first entry to the empty log, and the last one.
     times: [Time; 2],
 }
@@ -142,6 +141,7 @@ impl SharedLog {
             base: base.index,
             last: last.index,
             bytes: 0,
+            needs_sync: false,
             times,
         };
         Ok(Opened { log, saved, snapshot, findings })
@@ -184,7 +184,11 @@ impl SharedLog {
                 memory.entries.push_back(Bytes::copy_from_slice(entry.bytes()));
                 size_in_memory(entry.bytes())
             }
-            None => self.wal.append(self.id, entry.index(), entry.bytes())?,
+            None => {
+                let appended = self.wal.append(self.id, entry.index(), entry.bytes())?;
+                self.needs_sync = appended.needs_sync;
+                appended.bytes
+            }
         };
         self.times[usize::from(self.last > self.base)..].fill(Time::from_unix_ns(now_ns));
         self.last += 1;
@@ -279,9 +283,9 @@ impl SharedLog {
         self.bytes
     }
 
-    /// Whether a snapshot is due early, because a start or stop would have to copy too much.
-    pub fn is_crowded(&self) -> bool {
-        self.is_in_files() && self.bytes >= CROWDED.1 && self.wal.live_bytes() >= CROWDED.0
+    /// Whether the last entry may be acknowledged only after a sync.
+    pub fn needs_sync(&self) -> bool {
+        self.needs_sync
     }
 
     /// Closes the log.

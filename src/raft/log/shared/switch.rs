@@ -29,6 +29,8 @@ or start and stop that server. Do not remove this file: upstream's server would 
 ";
 /// In `_wal_`: holds what is about to become `_js_`, and afterwards what that was.
 const SCRATCH: &str = "switch";
+/// What the small files and folders of a group take of a disk.
+const FOLDER_BYTES: u64 = 48 << 10;
 
 /// What a group's owner keeps with its log. The number is its slot in the shared log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,11 @@ impl Layout<'_> {
         }
     }
 
+    /// Whether the logs are in folders.
+    pub fn has_folders(&self) -> bool {
+        self.is_folder(GROUPS).is_ok_and(|is_folder| is_folder == Some(true))
+    }
+
     /// Opens the shared log, and moves the groups' folders into it. [`Layout::tidy_up`] removes them.
     pub fn open_shared(&self, always_synced: bool) -> Result<Arc<Wal>, LogError> {
         let (fs, has_folders) = (self.env.fs(), self.is_folder(GROUPS)?);
@@ -109,7 +116,13 @@ impl Layout<'_> {
     /// Closes the shared log, and replaces it by a folder for each group. Returns their number.
     pub fn export(&self, wal: &Arc<Wal>) -> Result<usize, LogError> {
         wal.close()?;
-        let (fs, staged, names) = (self.env.fs(), self.stage()?, wal.names());
+        let (fs, names) = (self.env.fs(), wal.names());
+        // The next start copies the folders back.
+        if !self.env.space().has_room_for(2 * wal.live_bytes() + names.len() as u64 * FOLDER_BYTES)
+        {
+            return Err(FileError::io(&self.dir)(ErrorKind::StorageFull.into()).into());
+        }
+        let staged = self.stage()?;
         let write = || {
             fs.create_dir_all(&staged).map_err(FileError::io(&staged))?;
             names.iter().try_for_each(|name| self.export_or_warn(wal, name, &staged.join(name)))?;

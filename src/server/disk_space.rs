@@ -1,0 +1,61 @@
+//! Watches the room on the store's volume, and starts JetStream again after the lack of it.
+
+use super::Server;
+use super::store_dir;
+use std::pin::Pin;
+use std::time::Duration;
+
+/// How often the volume is looked at, with room and without.
+const LOOK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(100));
+/// How often JetStream tries to start, and the free bytes without which that is pointless.
+const START_EVERY: Duration = Duration::from_secs(5);
+const START_ROOM: u64 = 256 << 10;
+
+impl Server {
+    /// Keeps the reserve filled, and logs when messages begin and cease to be refused. Never returns.
+    pub(super) async fn watch_space(self) {
+        let (space, log, mut was_full) = (self.0.ctx.hub.env.space(), &self.0.log, false);
+        loop {
+            let is_full = !space.admits(0);
+            match (std::mem::replace(&mut was_full, is_full), is_full) {
+                (false, true) => log.warn(format_args!(
+                    "JetStream's disk is full, so streams in files refuse messages. Purge or delete \
+                     streams, or make room on the volume"
+                )),
+                (true, false) => log.info(format_args!("JetStream's disk has room again")),
+                _ => {}
+            }
+            self.0.env.clock().sleep(if is_full { LOOK_EVERY.1 } else { LOOK_EVERY.0 }).await;
+            let space = space.clone();
+            self.0.tasks.blocking(move || space.refresh()).await;
+        }
+    }
+
+    /// Starts JetStream, which has found no room even in the reserve, as soon as it can.
+    pub(super) fn start_jetstream_with_room(&self) {
+        self.0.log.warn(format_args!("JetStream starts once its disk has room"));
+        self.0.listeners.spawn_abortable(self.clone().await_room());
+    }
+
+    /// Boxed, because a start spawns the task that comes back here.
+    fn await_room(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(async move {
+            loop {
+                self.0.env.clock().sleep(START_EVERY).await;
+                let env = self.0.env.clone();
+                let (dir, _) = store_dir::locate(&env, &self.options().store_dir);
+                let free = self.0.tasks.blocking(move || env.fs().available(&dir)).await.flatten();
+                if free.is_some_and(|free| free < START_ROOM) {
+                    continue;
+                }
+                let _reloading = self.0.reloading.lock().await;
+                // A reload may have started it, or turned it off.
+                if self.0.jetstream.load().is_some()
+                    || self.restart_jetstream(&self.options()).await
+                {
+                    return;
+                }
+            }
+        })
+    }
+}
