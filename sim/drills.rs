@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::plan::{Drill, Fault};
 use crate::run::MAJORITY_MAX;
 use crate::workloads::User;
-use crate::{ensure, planned};
+use crate::{disks, ensure, planned};
 use nats_server::base::fs::CrashFs;
 use nats_server::base::sim::Death;
 use serde_json::json;
@@ -29,7 +29,8 @@ pub async fn before_verifying(sim: &Rc<Sim>) -> Checked {
         Some(Drill::StaleReplica) => stale_replica(sim).await,
         Some(Drill::MissedDeletion) => missed_deletion(sim).await,
         Some(Drill::DamagedMinority) => damaged_minority(sim).await,
-        Some(Drill::Blackout) => blackout(sim).await,
+        Some(Drill::Blackout) => disks::blackout(sim).await,
+        Some(Drill::PowerCutAtRest) => disks::power_cut_at_rest(sim).await,
         _ => Ok(()),
     }
 }
@@ -229,29 +230,6 @@ async fn missed_deletion(sim: &Rc<Sim>) -> Checked {
     }
     sim.sleep(sim.up_to(10 * SECOND)).await;
     absent.start(sim);
-    Ok(())
-}
-
-/// After a power cut on all servers, what is published from then on is kept and delivered.
-async fn blackout(sim: &Rc<Sim>) -> Checked {
-    sim.world.count("drill: blackout");
-    // The streams themselves are synced by then.
-    sim.sleep(2 * sim.plan.sync_interval.unwrap_or_default() + sim.up_to(5 * SECOND)).await;
-    for node in &sim.nodes {
-        node.process().die(Death::PowerCut);
-        node.may_set_aside.set(true);
-    }
-    for family in sim.families() {
-        family.ledger.borrow_mut().forget();
-        // A copy may be ahead of its origin now, and a single consumer ahead of its stream.
-        if family.streams.len() > 1 || !family.is_replicated() {
-            family.lose(sim);
-        }
-    }
-    sim.sleep(SECOND).await;
-    sim.nodes.iter().for_each(|node| node.start(sim));
-    sim.await_rest().await?;
-    sim.sleep(5 * SECOND).await;
     Ok(())
 }
 

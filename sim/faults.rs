@@ -2,11 +2,11 @@
 //! server at a time loses data, and the next only after the cluster has been healthy again.
 
 use crate::context::{Checked, Phase, SECOND, Sim, TICK};
-use crate::damage::pick_bit;
+use crate::disks;
 use crate::family::copy_name;
 use crate::node::Node;
 use crate::plan::Fault;
-use nats_server::base::fs::CrashFs;
+use nats_server::base::fs::{self, CrashFs};
 use nats_server::base::sim::Death;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -123,10 +123,13 @@ impl Sim {
     pub fn loses_data(&self, fault: Fault) -> bool {
         match fault {
             Fault::Wipe | Fault::Damage => true,
-            Fault::PowerCut if self.plan.sync_interval.is_some() => true,
-            Fault::PowerCut | Fault::Kill | Fault::Stop | Fault::LameDuck | Fault::FullDisk => {
-                self.plan.in_memory
-            }
+            Fault::PowerCut | Fault::IoErrors if self.plan.sync_interval.is_some() => true,
+            Fault::PowerCut
+            | Fault::IoErrors
+            | Fault::Kill
+            | Fault::Stop
+            | Fault::LameDuck
+            | Fault::FullDisk => self.plan.in_memory,
             _ => false,
         }
     }
@@ -188,6 +191,26 @@ impl Injection {
             Fault::Pause | Fault::SlowDisk | Fault::Isolate | Fault::Partition => {
                 self.hold_back(fault).await
             }
+            Fault::StalledDisk => {
+                let _hold = sim.hold();
+                node.host.stall_disk(self.time);
+                sim.sleep(self.time).await;
+            }
+            Fault::FullDisk => {
+                // JetStream may stop at any moment, and streams may be placed on the server meanwhile.
+                let lose = async {
+                    while sim.loses_data(fault) {
+                        sim.lose_data_of(node);
+                        sim.sleep(TICK).await;
+                    }
+                    std::future::pending().await
+                };
+                tokio::select! {
+                    biased;
+                    never = lose => never,
+                    outcome = disks::fill(sim, node, self.last()) => outcome?,
+                }
+            }
             Fault::Reset => sim.world.reset_connections(&node.host),
             Fault::ClockStep => {
                 node.host.step_wall(sim.world.below(120_000_000_000) as i64 - 60_000_000_000)
@@ -242,18 +265,24 @@ impl Injection {
     async fn end_process(&self, fault: Fault) -> Checked {
         let (sim, node) = (&self.sim, self.node());
         let process = node.process();
-        if fault == Fault::FullDisk {
-            // A server that cannot start would end the run.
+        if fault == Fault::IoErrors {
+            // A server refuses to start on a disk with errors.
             sim.until(|| node.is_up()).await;
-            node.host.set_disk_full(true);
+            for _ in 0..=sim.world.below(3) {
+                node.host.disk().fail_at(1 + sim.world.below(100), fs::Fault::Io);
+            }
+            if sim.loses_data(fault) {
+                sim.lose_data_of(node);
+            }
             node.may_doubt.set(true);
             node.may_set_aside.set(true);
             sim.sleep(sim.up_to(self.time)).await;
         }
-        let death = if fault == Fault::PowerCut { Death::PowerCut } else { Death::Kill };
+        let is_power_cut = matches!(fault, Fault::PowerCut | Fault::IoErrors);
+        let death = if is_power_cut { Death::PowerCut } else { Death::Kill };
         match fault {
             Fault::Stop | Fault::LameDuck => node.stop(sim, fault == Fault::LameDuck).await?,
-            Fault::Damage | Fault::FullDisk if sim.one_in(2) => node.stop(sim, false).await?,
+            Fault::Damage if sim.one_in(2) => node.stop(sim, false).await?,
             _ if sim.one_in(2) => {
                 process.die_after(sim.world.below(30), death);
                 sim.sleep_unless(2 * SECOND, || !process.is_alive()).await;
@@ -261,7 +290,6 @@ impl Injection {
             _ => {}
         }
         process.die(death);
-        node.host.set_disk_full(false);
         if sim.loses_data(fault) {
             sim.lose_data_of(node);
             node.may_set_aside
@@ -269,31 +297,10 @@ impl Injection {
         }
         match fault {
             Fault::Wipe => node.host.replace_disk(CrashFs::default()),
-            Fault::Damage => self.damage(),
+            Fault::Damage => disks::damage(sim, node),
             _ => {}
         }
         Ok(())
-    }
-
-    /// Flips a bit in one of the files that have a checksum, or a copy with one.
-    fn damage(&self) {
-        let (sim, disk) = (&self.sim, self.node().host.disk());
-        let mut files = disk.files();
-        files.retain(|(path, content)| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let is_checked =
-                name.ends_with(".blk") || name.ends_with(".wal") || name.starts_with("snap.");
-            !content.is_empty()
-                && (is_checked
-                    || ["index.db", "trust.idx", "tav.idx", "peers.idx", "meta.inf", "meta.sum"]
-                        .contains(&&*name))
-        });
-        if !files.is_empty() {
-            let (path, content) = sim.pick(&files);
-            let bit = pick_bit(sim, path, content);
-            sim.note(format_args!("bit {bit} of {} flips", path.display()));
-            disk.flip_bit(path, bit).expect("the file has that bit");
-        }
     }
 }
 
@@ -308,6 +315,8 @@ fn name(fault: Fault) -> &'static str {
         Fault::Damage => "damage",
         Fault::FullDisk => "full disk",
         Fault::SlowDisk => "slow disk",
+        Fault::StalledDisk => "stalled disk",
+        Fault::IoErrors => "I/O errors",
         Fault::Isolate | Fault::Partition => "partition",
         Fault::Reset => "reset",
         Fault::ClockStep => "clock step",

@@ -5,6 +5,7 @@ mod backup;
 mod client;
 mod context;
 mod damage;
+mod disks;
 mod drills;
 mod extensions;
 mod family;

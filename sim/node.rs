@@ -22,7 +22,7 @@ pub struct Node {
     server: Rc<RefCell<Option<Server>>>,
     /// A fault has this server to itself.
     pub is_faulty: Cell<bool>,
-    /// A full disk may have torn the end of a log, so its vote may not count until it has recovered.
+    /// A failed write may have torn the end of a log, so its vote may not count until it has recovered.
     pub may_doubt: Cell<bool>,
     /// Its meta log may have had a gap, so it may keep streams that it does not know.
     pub may_set_aside: Cell<bool>,

@@ -27,6 +27,10 @@ pub enum Fault {
     Damage,
     FullDisk,
     SlowDisk,
+    /// No change of the disk ends.
+    StalledDisk,
+    /// Some operations fail, and at last the machine is reset.
+    IoErrors,
     Isolate,
     /// Any links are cut, also in one direction only.
     Partition,
@@ -74,6 +78,7 @@ pub enum Drill {
     MissedDeletion,
     DamagedMinority,
     Blackout,
+    PowerCutAtRest,
     Rollback,
     UnknownEntry,
     PlannedWork,
@@ -111,6 +116,8 @@ pub struct Plan {
     pub fault_pause: Duration,
     pub payload_max: u64,
     pub faults: Vec<Fault>,
+    /// Damage also cuts and removes files.
+    pub cuts_files: bool,
     /// How many servers may have a fault at once, and for how long each.
     pub faulty_max: usize,
     pub fault_time: Duration,
@@ -124,6 +131,8 @@ pub struct Plan {
 
 /// Lower seeds keep a log for each group, with which they find the bugs of `seeds.txt` and `bugs/`.
 const SHARED_LOG_FROM: u64 = 4_000_000;
+/// Lower seeds have fewer faults of disks, for the same reason.
+const DISK_FAULTS_FROM: u64 = 5_000_000;
 
 fn pick<T: Copy>(rng: &mut Rng, options: &[T]) -> T {
     options[rng.below(options.len() as u64) as usize]
@@ -193,6 +202,7 @@ impl Plan {
             fault_pause: millis(rng, &[3000, 10_000, 25_000]),
             payload_max: pick(rng, &[1, 1, 1, 500, 500, 20_000]),
             faults: some(rng, &faults),
+            cuts_files: seed >= DISK_FAULTS_FROM,
             faulty_max: pick(rng, &[1, 2, servers]),
             fault_time: millis(rng, &[2000, 15_000, 45_000]),
             length: millis(rng, &[20_000, 60_000, 90_000]),
@@ -215,6 +225,12 @@ impl Plan {
         }
         if plan.drill.is_none() && plan.allows(StaleReplica) {
             plan.drill = Some(StaleReplica);
+        }
+        if seed >= DISK_FAULTS_FROM {
+            plan.faults.extend(some(rng, &[FullDisk, StalledDisk, IoErrors, Damage, PowerCut]));
+            if plan.allows(PowerCutAtRest) && rng.below(2) == 0 {
+                plan.drill = Some(PowerCutAtRest);
+            }
         }
         plan.focus(seed);
         if plan.has_mqtt || !plan.extensions.is_empty() || plan.has_rates || plan.changes_filters {
@@ -279,10 +295,11 @@ impl Plan {
     /// their only copy.
     fn spare_only_copies(&mut self) {
         self.names = 1;
-        self.drill.take_if(|drill| *drill == Drill::Blackout);
+        self.drill.take_if(|drill| matches!(drill, Drill::Blackout | Drill::PowerCutAtRest));
         for fault in self.faults.iter_mut().filter(|_| self.servers == 1) {
             if matches!(fault, Fault::Wipe | Fault::Damage)
-                || *fault == Fault::PowerCut && self.sync_interval.is_some()
+                || matches!(fault, Fault::PowerCut | Fault::IoErrors)
+                    && self.sync_interval.is_some()
             {
                 *fault = Fault::Kill;
             }
@@ -300,6 +317,7 @@ impl Plan {
             Drill::Blackout => {
                 !self.in_memory && self.sync_interval.is_some_and(|it| it.as_secs() < 10)
             }
+            Drill::PowerCutAtRest => !self.in_memory && self.raft_logs == ["shared"],
             // The meta group needs a leader while two servers are of no use.
             Drill::StaleReplica | Drill::DamagedMinority => !self.in_memory && self.servers == 5,
             Drill::MissedDeletion => !self.in_memory,

@@ -1,5 +1,5 @@
 //! A process's view of its host's disk: changes enter the run's hash, syncs take time, the disk may
-//! be full, and the process may die between two changes.
+//! be full or stall, and the process may die between two changes.
 
 use super::executor::READS_CONNECTION;
 use super::{Process, nanos};
@@ -38,7 +38,10 @@ impl Process {
     fn change_disk(&self, what: &'static str, number: u64, bytes: &[u8]) {
         self.before_disk_change();
         if self.is_alive() {
-            self.world().event(self.host(), what, number, bytes);
+            let world = self.world();
+            world.event(self.host(), what, number, bytes);
+            let stall = self.host().hardware().stalled_until_ns.saturating_sub(world.now_ns());
+            world.0.owed.fetch_max(stall, Ordering::Relaxed);
         }
     }
 
@@ -54,17 +57,20 @@ impl Process {
         }
     }
 
+    /// Whether there is no room for another name.
     fn is_disk_full(&self) -> bool {
-        self.host().hardware().is_full
+        self.host().hardware().take_room(1) == 0
     }
 }
 
 impl ProcessFile {
-    /// Fails if the disk is full, after it has written the first half of what extends the file.
+    /// Fails if the disk is full, after it has written what fits.
     fn write(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.process.change_disk("write", offset, buf);
-        if self.process.is_disk_full() && offset + buf.len() as u64 > self.file.len()? {
-            self.file.write_at(&buf[..buf.len() / 2], offset)?;
+        let more = (offset + buf.len() as u64).saturating_sub(self.file.len()?);
+        let missing = (more - self.process.host().hardware().take_room(more)) as usize;
+        if missing > 0 {
+            self.file.write_at(&buf[..buf.len().saturating_sub(missing)], offset)?;
             return Err(ErrorKind::StorageFull.into());
         }
         self.file.write_at(buf, offset)
@@ -127,7 +133,7 @@ impl Fs for ProcessFs {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        if self.process.is_disk_full() && self.disk.metadata(path).is_err() {
+        if self.disk.metadata(path).is_err() && self.process.is_disk_full() {
             return Err(ErrorKind::StorageFull.into());
         }
         self.change("create_dir", path).create_dir_all(path)
@@ -164,6 +170,14 @@ impl Fs for ProcessFs {
     fn sync_tree(&self, path: &Path) -> io::Result<()> {
         self.process.wait_for_sync(path);
         self.disk.sync_tree(path)
+    }
+
+    fn available(&self, _: &Path) -> Option<u64> {
+        self.process.host().hardware().free()
+    }
+
+    fn volume_size(&self, _: &Path) -> Option<u64> {
+        self.process.host().hardware().volume
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

@@ -38,7 +38,34 @@ pub(super) struct Hardware {
     pub(super) boots: u64,
     /// The longest time that a sync takes.
     pub(super) sync_time: Duration,
-    pub(super) is_full: bool,
+    /// Changes take until this time of the world.
+    pub(super) stalled_until_ns: u64,
+    /// The bytes of the volume, if it has a size, and those that other programs take.
+    pub(super) volume: Option<u64>,
+    foreign: u64,
+    /// Whether they take whatever is freed.
+    is_greedy: bool,
+    /// At least this much is free, which spares most writes the count.
+    known_free: u64,
+}
+
+impl Hardware {
+    /// The free bytes of a volume with a size.
+    pub(super) fn free(&mut self) -> Option<u64> {
+        let free = self.volume?.saturating_sub(self.disk.used() + self.foreign);
+        self.known_free = if self.is_greedy { free.min(self.known_free) } else { free };
+        Some(self.known_free)
+    }
+
+    /// Takes room for `bytes`, or all that is left. Returns how much that is.
+    pub(super) fn take_room(&mut self, bytes: u64) -> u64 {
+        if bytes > self.known_free && self.free().is_none() {
+            return bytes;
+        }
+        let taken = bytes.min(self.known_free);
+        self.known_free -= taken;
+        taken
+    }
 }
 
 /// How a process ends without running its own shutdown.
@@ -128,9 +155,29 @@ impl Host {
         self.hardware().sync_time = time;
     }
 
-    /// While the disk is full, files can be neither created nor extended.
-    pub fn set_disk_full(&self, is_full: bool) {
-        self.hardware().is_full = is_full;
+    /// Lets each change of the disk wait until `time` has passed.
+    pub fn stall_disk(&self, time: Duration) {
+        self.hardware().stalled_until_ns = self.0.world.now_ns() + nanos(time);
+    }
+
+    /// Gives the disk a size, in bytes of files.
+    pub fn set_volume(&self, bytes: u64) {
+        self.hardware().volume = Some(bytes);
+    }
+
+    /// Has other programs take all of the volume but `left` bytes. If they are greedy, they also take
+    /// whatever is freed later.
+    pub fn fill_disk(&self, left: u64, is_greedy: bool) {
+        let mut hardware = self.hardware();
+        let free = hardware.free().expect("the volume has a size");
+        hardware.foreign += free.saturating_sub(left);
+        (hardware.known_free, hardware.is_greedy) = (free.min(left), is_greedy);
+    }
+
+    /// Removes what other programs have written.
+    pub fn free_disk(&self) {
+        let mut hardware = self.hardware();
+        (hardware.foreign, hardware.is_greedy) = (0, false);
     }
 
     /// Steps the wall clock forward or back.

@@ -112,6 +112,16 @@ impl CrashFs {
         self.0.lock().bytes_read
     }
 
+    /// The bytes of all files that have a name.
+    pub fn used(&self) -> u64 {
+        let disk = self.0.lock();
+        let len = |ino: Ino| match &disk.nodes[ino] {
+            Node::File(file) => file.live().len() as u64,
+            Node::Dir => 0,
+        };
+        disk.names.all().map(len).sum()
+    }
+
     /// Makes the `n`-th operation from now fail; 1 is the next one.
     pub fn fail_at(&self, n: u64, fault: Fault) {
         let mut disk = self.0.lock();

@@ -50,6 +50,11 @@ impl Names {
         self.live.get(&(dir, name.to_owned())).copied()
     }
 
+    /// All that has a name.
+    pub(super) fn all(&self) -> impl Iterator<Item = Ino> {
+        self.live.values().copied()
+    }
+
     /// The names in a directory, sorted.
     pub(super) fn list(&self, dir: Ino) -> impl Iterator<Item = (&OsStr, Ino)> {
         let from = (dir, OsString::new())..(dir + 1, OsString::new());
