@@ -60,7 +60,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "JetStream has stopped on {{ $labels.instance }}"
-          description: A full or read-only disk stops it. See the log, mend the disk, and restart.
+          description: See the log. After a full disk it starts again once there is room; after other faults, restart.
+      - alert: NatsDiskFull
+        expr: nats_jetstream_disk_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "JetStream's disk is full on {{ $labels.instance }}"
+          description: Streams refuse messages. Purge or delete streams, or make room on the volume.
       - alert: NatsStreamWriteFailed
         expr: nats_stream_write_failed == 1
         labels: { severity: critical }

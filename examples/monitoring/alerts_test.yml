@@ -132,6 +132,16 @@ tests:
         exp_samples:
           - { labels: '{alertname="NatsStreamNearLimit",stream="bad"}', value: 1 }
           - { labels: '{alertname="NatsStreamNearLimit",stream="many"}', value: 1 }
+  - name: a full disk
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_disk_full{instance="bad"}', values: 1x30 }
+      - { series: 'nats_jetstream_disk_full{instance="good"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsDiskFull",instance="bad"}', value: 1 }
   - name: a write error
     interval: 1m
     input_series:

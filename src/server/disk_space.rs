@@ -1,8 +1,14 @@
 //! Watches the room on the store's volume, and starts JetStream again after the lack of it.
 
 use super::Server;
+use super::room::three_quarters;
 use super::store_dir;
+use crate::base::text::friendly_bytes;
+use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::Context;
+use crate::model::StorageType;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often the volume is looked at, with room and without.
@@ -13,7 +19,7 @@ const START_ROOM: u64 = 256 << 10;
 
 impl Server {
     /// Keeps the reserve filled, and logs when messages begin and cease to be refused. Never returns.
-    pub(super) async fn watch_space(self) {
+    pub(super) async fn watch_space(self, jetstream: Arc<Context>) {
         let (space, log, mut was_full) = (self.0.ctx.hub.env.space(), &self.0.log, false);
         loop {
             let is_full = !space.admits(0);
@@ -28,6 +34,27 @@ impl Server {
             self.0.env.clock().sleep(if is_full { LOOK_EVERY.1 } else { LOOK_EVERY.0 }).await;
             let space = space.clone();
             self.0.tasks.blocking(move || space.refresh()).await;
+            if self.options().jetstream.max_store < 0 {
+                self.raise_default_limit(&jetstream);
+            }
+        }
+    }
+
+    /// Follows a volume that has grown, or that others had filled when JetStream started. Small changes
+    /// do not count, so that the limit usually stays what the log has said at the start.
+    fn raise_default_limit(&self, jetstream: &Context) {
+        let (free, used) =
+            (jetstream.hub.env.space().free(), jetstream.usage.get(StorageType::File));
+        let (max_store, before) =
+            (three_quarters(free.saturating_add(used)), jetstream.options.load().max_store);
+        if free < u64::MAX / 2 && max_store - before > before / 4 {
+            jetstream
+                .options
+                .rcu(|options| JetStreamOptions { max_store, ..JetStreamOptions::clone(options) });
+            let max = friendly_bytes(max_store);
+            self.0
+                .log
+                .info(format_args!("JetStream's disk has more room, so Max Storage is {max}"));
         }
     }
 

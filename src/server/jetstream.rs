@@ -153,7 +153,7 @@ impl Server {
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
         tasks.spawn_abortable(self.clone().release_idle_cache());
-        tasks.spawn_abortable(self.clone().watch_space());
+        tasks.spawn_abortable(self.clone().watch_space(context.clone()));
         if let Some(pool) = ctx.hub.env.file_pool() {
             // Recovery has opened every stream.
             pool.close_all();

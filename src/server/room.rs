@@ -42,7 +42,7 @@ pub(super) fn cache_room(env: &Env) -> usize {
     share.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(CACHE_BYTES_DEFAULT)
 }
 
-fn three_quarters(bytes: u64) -> i64 {
+pub(super) fn three_quarters(bytes: u64) -> i64 {
     i64::try_from(bytes / 4 * 3).unwrap_or(i64::MAX)
 }
 

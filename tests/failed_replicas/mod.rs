@@ -3,6 +3,7 @@
 
 mod backlogs;
 mod failover;
+mod full_disks;
 mod mqtt;
 mod power_cuts;
 mod quiet;

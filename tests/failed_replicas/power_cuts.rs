@@ -54,6 +54,25 @@ fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
 }
 
 #[test]
+fn two_of_three_serve_after_a_power_cut_at_rest() {
+    with_cluster(async |cluster| {
+        for at in 0..3 {
+            cluster.servers[at].0.die(Death::Kill);
+            cluster.servers[at] = start_syncing(cluster.servers[at].0.host().start(), "").await;
+        }
+        cluster.world.sleep(SETTLE).await;
+        cluster.create(3).await;
+        assert_eq!(cluster.publish().await, Some(1));
+        cluster.servers.iter().for_each(|(process, _)| process.die(Death::PowerCut));
+        for at in 0..2 {
+            cluster.servers[at] = start_syncing(cluster.servers[at].0.host().start(), "").await;
+        }
+        cluster.world.sleep(SETTLE).await;
+        assert_eq!(cluster.publish().await, Some(2));
+    });
+}
+
+#[test]
 fn messages_that_busy_replicas_have_not_written_yet_survive_a_kill() {
     with_cluster(async |cluster| {
         cluster.create(3).await;

@@ -18,11 +18,15 @@ struct Machine {
     /// The key and the previous one; both may be empty.
     secrets: [&'static str; 2],
     always_synced: bool,
+    /// The disk has too little room for a copy of the log.
+    is_short: bool,
 }
 
 impl Machine {
     fn env(&self) -> Env {
-        Env::simulated_on(self.fs.operations(), Arc::new(self.fs.clone()))
+        let env = Env::simulated_on(self.fs.operations(), Arc::new(self.fs.clone()));
+        env.space().set_owed(if self.is_short { u64::MAX } else { 0 });
+        env
     }
 
     fn boot(&self) -> Option<[u8; 16]> {

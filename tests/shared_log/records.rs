@@ -47,15 +47,13 @@ fn loss(wal: &Wal, name: &str) -> Option<Loss> {
     wal.loss(wal.find(name).unwrap()).unwrap()
 }
 
-/// Makes random changes and restarts. `states` ends up with each state since the last sync.
-fn work(
-    machine: &Machine,
-    seed: u64,
-    steps: u64,
-    states: &mut Vec<Content>,
-) -> Result<(), FileError> {
+/// Each state since the last sync, and the log whose entry led to it and was acknowledged at once.
+type States = Vec<(Content, Option<String>)>;
+
+/// Makes random changes and restarts.
+fn work(machine: &Machine, seed: u64, steps: u64, states: &mut States) -> Result<(), FileError> {
     let (mut rng, mut model) = (Rng::from_seed(seed), Content::new());
-    *states = vec![model.clone()];
+    *states = vec![(model.clone(), None)];
     let mut wal = machine.wal()?;
     for step in 0..steps {
         let (name, len) = (format!("G{}", rng.below(3)), rng.below(150) as usize);
@@ -65,7 +63,8 @@ fn work(
             model.entry(name.clone()).or_insert((stored.clone(), BTreeMap::new()));
         let last = entries.keys().next_back().copied().unwrap_or(step);
         let cut = last.saturating_sub(rng.below(4));
-        let changed = match (wal.find(&name), rng.below(20)) {
+        let mut acknowledged = None;
+        let changed = match (wal.find(&name), rng.below(23)) {
             (None, _) => wal.create(&name, &[(0, &bytes)]).map(drop),
             (_, 0) => wal.delete(&name).map(|()| _ = model.remove(&name)),
             (Some(log), 1..=2) => wal.put(log, 0, &bytes).map(|()| *value = stored),
@@ -74,11 +73,13 @@ fn work(
             (_, 6..=8) => wal.reclaim(Mono(step * SECOND / 4)),
             (_, 9..=10) => wal.sync().map(|()| states.clear()),
             (_, 11) if rng.below(3) == 0 => machine.wal().map(|next| wal = next),
-            (Some(log), _) => {
-                wal.append(log, last + 1, &bytes).map(|_| _ = entries.insert(last + 1, stored))
-            }
+            (_, 12..=14) => Ok(_ = wal.rest()),
+            (Some(log), _) => wal.append(log, last + 1, &bytes).map(|appended| {
+                entries.insert(last + 1, stored);
+                acknowledged = (!appended.needs_sync).then_some(name);
+            }),
         };
-        states.push(model.clone());
+        states.push((model.clone(), acknowledged));
         changed.and_then(|()| wal.flush())?;
     }
     wal.close()
@@ -87,24 +88,39 @@ fn work(
 #[test]
 fn a_crash_at_any_operation_leaves_a_state_since_the_last_sync() {
     let mut states = Vec::new();
-    for (seed, fault) in (0..).zip([Fault::Freeze, Fault::NoSpace, Fault::Io]) {
+    for (seed, fault) in (0..).zip([Fault::Freeze, Fault::NoSpace, Fault::Io, Fault::Freeze]) {
         for at in 1.. {
             let secrets = [if seed == 2 { "key" } else { "" }, ""];
-            let machine = Machine { always_synced: seed % 2 == 0, secrets, ..Machine::default() };
+            let machine = Machine {
+                always_synced: seed % 2 == 0,
+                secrets,
+                is_short: seed >= 2,
+                ..Machine::default()
+            };
             machine.fs.fail_at(at, fault);
             let is_done = work(&machine, seed, 120, &mut states).is_ok();
             let killed = content(&machine.killed().wal().unwrap());
             assert!(
-                states.iter().rev().take(2).any(|it| *it == killed),
+                states.iter().rev().take(2).any(|it| it.0 == killed),
                 "seed {seed}, kill at {at}"
             );
             for cut in 0..2 {
-                let wal = machine.after_power_cut(at * 2 + cut).wal().unwrap();
-                assert!(states.contains(&content(&wal)), "seed {seed}, power cut {cut} at {at}");
-                let expected = (!machine.always_synced).then_some(Loss::Unsynced);
-                wal.names()
-                    .iter()
-                    .for_each(|name| assert_eq!(loss(&wal, name), expected, "{seed} {at}"));
+                // The second start must find the same.
+                let after = machine.after_power_cut(at * 2 + cut);
+                let (first, wal) = (content(&after.wal().unwrap()), after.wal().unwrap());
+                let found = states.iter().rposition(|it| it.0 == first && first == content(&wal));
+                let found = found.unwrap_or_else(|| panic!("seed {seed}, power cut {cut} at {at}"));
+                for name in wal.names() {
+                    let has_lost =
+                        states[found + 1..].iter().any(|it| it.1.as_ref() == Some(&name));
+                    match loss(&wal, &name) {
+                        None => assert!(!has_lost, "{seed} {at}"),
+                        found => assert!(
+                            found == Some(Loss::Unsynced) && !machine.always_synced,
+                            "{seed} {at}"
+                        ),
+                    }
+                }
             }
             if is_done && machine.fs.operations() < at {
                 assert!(at > 100);
@@ -138,7 +154,7 @@ fn damage_anywhere_is_noticed_or_harmless() {
     let (machine, mut states) = (Machine { always_synced: true, ..Machine::default() }, Vec::new());
     work(&machine, 2, 50, &mut states).unwrap();
     machine.fs.sync_tree(Path::new("/")).unwrap();
-    let (written, files) = (states.last().unwrap(), machine.fs.files());
+    let (written, files) = (&states.last().unwrap().0, machine.fs.files());
     assert!(files.len() > 1);
     for (path, bytes) in &files {
         for at in (0..bytes.len() as u64).step_by(5) {
@@ -150,11 +166,45 @@ fn damage_anywhere_is_noticed_or_harmless() {
         damaged.fs.remove_file(path).unwrap();
         assert_loss_shows(&damaged, written, &format!("without {path:?}"));
     }
-    for len in (0..files[0].1.len() as u64).step_by(5) {
-        let damaged = machine.killed();
-        damaged.fs.truncate(&files[0].0, len).unwrap();
-        assert_loss_shows(&damaged, written, &format!("cut at {len}"));
+    for (path, bytes) in &files {
+        for len in (0..bytes.len() as u64).step_by(5) {
+            let damaged = machine.killed();
+            damaged.fs.truncate(path, len).unwrap();
+            assert_loss_shows(&damaged, written, &format!("{path:?} cut at {len}"));
+        }
     }
+}
+
+#[test]
+fn only_busy_logs_are_in_doubt_after_a_power_cut_or_a_torn_write() {
+    let machine = Machine::default();
+    let wal = machine.wal().unwrap();
+    let [idle, busy] = ["idle", "busy"].map(|name| wal.create(name, &[]).unwrap());
+    wal.append(idle, 1, b"entry").unwrap();
+    while wal.rest() {
+        wal.sync().unwrap();
+    }
+    assert!(wal.append(busy, 1, b"entry").unwrap().needs_sync);
+    wal.sync().unwrap();
+    assert!(!wal.append(busy, 2, b"entry").unwrap().needs_sync);
+    wal.flush().unwrap();
+    let (torn, (path, bytes)) = (machine.killed(), machine.fs.files().remove(0));
+    torn.fs.truncate(&path, bytes.len() as u64 - 1).unwrap();
+    for after in [machine.after_power_cut(0), torn] {
+        let wal = after.wal().unwrap();
+        assert_eq!([loss(&wal, "idle"), loss(&wal, "busy")], [None, Some(Loss::Unsynced)]);
+    }
+}
+
+#[test]
+fn a_start_without_room_copies_nothing() {
+    let machine = Machine { is_short: true, ..Machine::default() };
+    let wal = machine.wal().unwrap();
+    wal.create("G", &[(0, &[7; 100_000])]).unwrap();
+    wal.flush().unwrap();
+    let path = machine.fs.files().remove(0).0;
+    assert_eq!(content(&machine.wal().unwrap()), content(&wal));
+    assert!(machine.fs.metadata(&path).is_ok() && machine.fs.used() < 101_000);
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl Space {
             return 0;
         }
         // A little stays free in any case, so the reserve is only needed if others fill the volume.
-        self.free().saturating_sub(wanted / 2 + self.0.owed.load(Relaxed)) / 2
+        self.free().saturating_sub(self.0.owed.load(Relaxed).saturating_add(wanted / 2)) / 2
     }
 
     /// Whether new messages of this size may be taken.

@@ -33,6 +33,8 @@ fn limits(ctx: &Context, text: &mut Text) {
     ] {
         text.gauge(&format!("nats_jetstream_{name}_bytes"), help, bytes.max(0));
     }
+    let help = "1 while streams in files refuse messages for lack of room on the disk.";
+    text.gauge("nats_jetstream_disk_full", help, !ctx.hub.env.space().admits(0));
 }
 
 fn latencies(ctx: &Context, text: &mut Text) {
