@@ -64,8 +64,11 @@ pub(super) async fn claim(env: &Env, log: &Logger, dir: &Path) -> Result<DirLock
     create(env, dir)?;
     let lock = lock(env, log, dir).await?;
     let (fs, probe) = (env.fs(), dir.join(PROBE));
-    let tried = fs.write(&probe, b"", 0).and_then(|()| fs.remove_file(&probe));
-    tried.map(|()| lock).map_err(|_| StoreDirError::ReadOnly)
+    match fs.write(&probe, b"", 0).and_then(|()| fs.remove_file(&probe)).map_err(|e| e.kind()) {
+        // A full disk still serves reads, and deletions make room on it.
+        Ok(()) | Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => Ok(lock),
+        Err(_) => Err(StoreDirError::ReadOnly),
+    }
 }
 
 fn create(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
