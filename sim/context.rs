@@ -108,7 +108,7 @@ impl Sim {
             let drift = world.below(2 * plan.drift_ppm) as i64 - plan.drift_ppm as i64;
             let host = world.add_host(&name, drift);
             host.set_sync_time(plan.sync_time);
-            host.set_volume(crate::disks::VOLUME);
+            host.set_volume(crate::disks::volume(&plan));
             Node::new(host)
         };
         Rc::new(Self {

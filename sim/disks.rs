@@ -5,6 +5,7 @@ use crate::damage::pick_bit;
 use crate::ensure;
 use crate::family::{Family, Keeps};
 use crate::node::Node;
+use crate::plan::Plan;
 use crate::run::MAJORITY_MAX;
 use crate::workloads::User;
 use nats_server::base::fs::Fs;
@@ -13,8 +14,10 @@ use serde_json::json;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The size of each server's volume.
-pub const VOLUME: u64 = 32 << 20;
+/// The size of each server's volume, which the plan's own messages do not fill.
+pub fn volume(plan: &Plan) -> u64 {
+    if plan.payload_max > 1000 { 256 << 20 } else { 32 << 20 }
+}
 
 /// Other programs fill a server's volume until `over` completes. The server may be restarted meanwhile,
 /// but not afterwards: it must go on by itself.
@@ -26,7 +29,7 @@ pub async fn fill(sim: &Rc<Sim>, node: &Node, over: impl Future<Output = ()>) ->
         node.may_doubt.set(true);
         node.may_set_aside.set(true);
     }
-    node.host.fill_disk(*sim.pick(&[0, 0, 50_000, VOLUME / 16]), is_greedy);
+    node.host.fill_disk(*sim.pick(&[0, 0, 50_000, 2_000_000]), is_greedy);
     if sim.one_in(2) {
         sim.sleep(sim.up_to(10 * SECOND)).await;
         if sim.one_in(2) {

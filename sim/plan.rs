@@ -228,7 +228,7 @@ impl Plan {
         }
         if seed >= DISK_FAULTS_FROM {
             plan.faults.extend(some(rng, &[FullDisk, StalledDisk, IoErrors, Damage, PowerCut]));
-            if plan.allows(PowerCutAtRest) && rng.below(2) == 0 {
+            if plan.allows(PowerCutAtRest) && rng.below(3) == 0 {
                 plan.drill = Some(PowerCutAtRest);
             }
         }

@@ -41,13 +41,14 @@ impl Server {
     }
 
     /// Follows a volume that has grown, or that others had filled when JetStream started. Small changes
-    /// do not count, so that the limit usually stays what the log has said at the start.
+    /// count only at the limit, so that the limit usually stays what the log has said at the start.
     fn raise_default_limit(&self, jetstream: &Context) {
         let (free, used) =
             (jetstream.hub.env.space().free(), jetstream.usage.get(StorageType::File));
         let (max_store, before) =
             (three_quarters(free.saturating_add(used)), jetstream.options.load().max_store);
-        if free < u64::MAX / 2 && max_store - before > before / 4 {
+        let ends_refusals = (before..max_store).contains(&used.cast_signed());
+        if free < u64::MAX / 2 && (max_store - before > before / 4 || ends_refusals) {
             jetstream
                 .options
                 .rcu(|options| JetStreamOptions { max_store, ..JetStreamOptions::clone(options) });

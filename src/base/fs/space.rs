@@ -111,6 +111,13 @@ impl Space {
         self.free().saturating_sub(self.0.owed.load(Relaxed).saturating_add(wanted / 2)) / 2
     }
 
+    /// Like [`Space::admitted`], for messages that lead to more room. They may take a quarter of the
+    /// reserve.
+    pub fn admitted_with_reserve(&self) -> u64 {
+        let all = self.free().saturating_add(self.0.held.load(Relaxed));
+        all.saturating_sub(self.0.wanted.load(Relaxed) / 4 * 3) / 2
+    }
+
     /// Whether new messages of this size may be taken.
     pub fn admits(&self, bytes: u64) -> bool {
         bytes < self.admitted()

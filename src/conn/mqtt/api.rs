@@ -79,6 +79,7 @@ impl ApiError {
     const UNAVAILABLE: u32 = 10008;
     pub(super) const NO_CONSUMER: u32 = 10014;
     pub(super) const NO_MESSAGE: u32 = 10037;
+    const NO_RESOURCES: u32 = 10023;
     const NO_SEQUENCE: u32 = 10043;
     const DELETE_FAILED: u32 = 10057;
     pub(super) const STREAM_EXISTS: u32 = 10058;
@@ -98,10 +99,14 @@ impl ApiError {
         Self::Refused { code: Self::UNAVAILABLE, description: "there is no leader".to_owned() }
     }
 
-    /// Whether the request may succeed later, as when a stream has no leader.
+    /// Whether the request may succeed later, as when a stream has no leader or its disk is full.
     pub(super) fn is_temporary(&self) -> bool {
         let codes = [Self::UNAVAILABLE, Self::STREAM_OFFLINE, Self::CONSUMER_OFFLINE];
-        codes.into_iter().any(|code| self.is(code)) || matches!(self, Self::Timeout { .. })
+        let is_disk_full = matches!(self, Self::Refused { code: Self::NO_RESOURCES, description }
+            if description.ends_with("is full"));
+        codes.into_iter().any(|code| self.is(code))
+            || matches!(self, Self::Timeout { .. })
+            || is_disk_full
     }
 
     /// Whether another write to the subject came first.

@@ -138,7 +138,7 @@ impl AccountContext {
             StorageType::File => "file",
             StorageType::Memory => "memory",
         };
-        if grown + size > self.disk_room(storage) {
+        if grown + size > self.disk_room(stream) {
             return Err(errors::disk_full(&self.ctx.identity.name));
         }
         let log = &self.ctx.hub.log;
@@ -165,14 +165,19 @@ impl AccountContext {
     /// Bytes by which a stream may grow.
     pub fn room(&self, stream: &StreamConfig) -> u64 {
         let server = self.server_max(stream).saturating_sub(self.ctx.usage.get(stream.storage));
-        let disk = self.disk_room(stream.storage);
+        let disk = self.disk_room(stream);
         server.min(disk).min(self.account_room(stream).unwrap_or(0))
     }
 
-    fn disk_room(&self, storage: StorageType) -> u64 {
-        match storage {
-            StorageType::File => self.ctx.hub.env.space().admitted(),
+    fn disk_room(&self, stream: &StreamConfig) -> u64 {
+        let space = self.ctx.hub.env.space();
+        match stream.storage {
             StorageType::Memory => u64::MAX,
+            // MQTT's subscribers write these in order to take messages, which makes room.
+            _ if matches!(&*stream.name, "$MQTT_sess" | "$MQTT_out") => {
+                space.admitted_with_reserve()
+            }
+            StorageType::File => space.admitted(),
         }
     }
 
