@@ -42,6 +42,11 @@ fn meta(cluster: &Cluster) -> Option<&'static str> {
     }
 }
 
+/// For whom a group waits although a majority of it is up, if it does.
+fn wait(cluster: &Cluster, group: Option<&Group>) -> Option<String> {
+    cluster.describe_wait(group.filter(|group| group.health().has_doubt)?)
+}
+
 /// Why an asset's Raft group is unhealthy, if it is. Unreplicated assets need no group.
 fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str> {
     let health = match group {
@@ -123,7 +128,11 @@ pub fn find(
     only_meta: bool,
 ) -> Option<Finding> {
     if let Some(problem) = meta(cluster) {
-        return Some(Finding::unavailable(vec![Problem::new("JETSTREAM", problem.to_owned())]));
+        let error = match wait(cluster, cluster.node.meta_group().map(|group| &**group)) {
+            Some(wait) => format!("{problem}: {wait}"),
+            None => problem.to_owned(),
+        };
+        return Some(Finding::unavailable(vec![Problem::new("JETSTREAM", error)]));
     }
     if only_meta {
         return None;
@@ -243,6 +252,8 @@ fn check(
     let write_error = running.as_ref().ok().and_then(|stream| stream.write_error());
     let failure = failure.or_else(|| write_error.map(|e| format!("stream write error: {e}")));
     let replica = running.as_ref().ok().and_then(|stream| stream.replica());
+    let own = replica.as_ref().and_then(|replica| replica.group());
+    let failure = failure.or_else(|| wait(cluster, own.as_deref()));
     let lifecycle = replica.as_ref().map(|replica| replica.lifecycle());
     let joins = is_joining(&one.stream.group, lifecycle, cluster, is_applying);
     let problem = match &running {
@@ -254,7 +265,7 @@ fn check(
         Ok(_) => {
             let state = replica.as_ref().and_then(|replica| state(replica.state()));
             let has_group = one.stream.group.is_replicated();
-            state.or_else(|| group(replica.and_then(|replica| replica.group()), has_group))
+            state.or_else(|| group(own, has_group))
         }
     };
     let told = |problem: &str| not_current(whose, name, problem);
@@ -287,9 +298,9 @@ fn check(
                 let is_opening = is_applying && age_ns < STARTING_NS;
                 let has_begun =
                     !joins && !own.as_ref().map_or(is_opening, |own| is_starting(own, account));
-                state
-                    .or_else(|| group(own, has_begun && assigned.group.is_replicated()))?
-                    .to_owned()
+                let is_checked = has_begun && assigned.group.is_replicated();
+                wait(cluster, own.as_deref())
+                    .or_else(|| state.or_else(|| group(own, is_checked)).map(str::to_owned))?
             }
         };
         let consumer = assigned.name.clone();

@@ -7,6 +7,7 @@ mod mqtt;
 mod power_cuts;
 mod quiet;
 mod restores;
+mod waits;
 
 use nats_server::Server;
 use nats_server::base::sim::{Death, Delay, Process, Settings, World};

@@ -3,7 +3,7 @@
 use super::Group;
 use crate::base::Mono;
 use crate::model::StreamState;
-use crate::raft::core::PeerInfo;
+use crate::raft::core::{Doubt, PeerInfo};
 use crate::raft::wire::PeerId;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -84,6 +84,8 @@ pub struct Health {
     pub is_healthy: bool,
     /// Whether it has joined, and has yet to catch up for the first time.
     pub is_newcomer: bool,
+    /// Whether it has no leader, and knows of a member in doubt.
+    pub(crate) has_doubt: bool,
     /// When a later check first found the group busy.
     busy_since: Option<Mono>,
 }
@@ -105,7 +107,8 @@ impl Group {
         let state = state.unwrap_or_else(|| self.state.lock());
         let (is_open, is_healthy) = (state.log.is_some(), state.core.is_healthy(clock.now()));
         let is_newcomer = state.core.is_newcomer();
-        let health = Health { is_open, is_healthy, is_newcomer, busy_since: None };
+        let has_doubt = state.core.doubt().is_some();
+        let health = Health { is_open, is_healthy, is_newcomer, has_doubt, busy_since: None };
         *self.last_health.lock().insert(health)
     }
 
@@ -190,6 +193,11 @@ impl Group {
         const TIMEOUT: Duration = Duration::from_secs(10);
         let age = self.ctx.hub.env.clock().now().since(self.created);
         age > TIMEOUT && self.leader().is_none()
+    }
+
+    /// The doubt among its members, if it is leaderless.
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        self.is_leaderless().then(|| self.state.lock().core.doubt())?
     }
 
     /// Whether a leader is being elected, or this server will lead as soon as its owner is ready.

@@ -8,6 +8,7 @@
 //! | `leader.rs` | proposing changes, with the decisions of `plan` |
 //! | `assignments.rs` | upstream's servers have their own consumers assigned and deleted |
 //! | `results.rs` | reports of assignments that a server failed to run |
+//! | `waits.rs` | telling operators for which servers a group waits |
 //! | `extension.rs` | a leaf node's part in the meta group of its hub |
 
 mod assignments;
@@ -15,6 +16,7 @@ mod extension;
 mod leader;
 mod owner;
 mod results;
+mod waits;
 
 pub use extension::HubLink;
 
@@ -35,6 +37,7 @@ use crate::jetstream::plan::peers::Peer;
 use crate::model::StorageType;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Extension, PeerState};
+use arc_swap::ArcSwap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -80,6 +83,8 @@ pub struct Cluster {
     /// Threads for what other servers report about streams and consumers, which may be thousands.
     reports: ThreadShare,
     failed_creations: Mutex<results::FailedCreations>,
+    /// The names of the members, as they were saved last.
+    names: ArcSwap<Vec<String>>,
     endpoint: Arc<Endpoint>,
 }
 
@@ -98,6 +103,7 @@ impl Cluster {
             deciding: Mutex::new(Rank::Deciding, ()),
             reports: ThreadShare::new(&ctx.tasks, REPORT_THREADS_MAX),
             failed_creations: Mutex::new(Rank::Leaf, results::FailedCreations::new()),
+            names: ArcSwap::default(),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
         })
     }
@@ -124,6 +130,7 @@ impl Cluster {
         self.node.open_logs()?;
         let group = Group::start(&self.node, setup, owner)?;
         self.observe_hub(&group);
+        self.load_names();
         let status = group.status();
         let replayed = group.last_change();
         self.node.meta.lock().begin(replayed, status.is_doubtful);
@@ -159,7 +166,12 @@ impl Cluster {
             self.ctx.tasks.spawn_abortable(shared.clone().run());
         }
         self.ctx.tasks.spawn_abortable(Beats::run(self.node.clone()));
-        tokio::join!(self.assets.clone().run(), self.run_upkeep(), self.time_out_confirmation());
+        tokio::join!(
+            self.assets.clone().run(),
+            self.run_upkeep(),
+            self.time_out_confirmation(),
+            self.report_waits()
+        );
     }
 
     async fn time_out_confirmation(&self) {

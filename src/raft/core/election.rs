@@ -26,7 +26,31 @@ const TRANSFER_DELAY: Duration = Duration::from_millis(10);
 /// After this many campaigns of others have failed at its log, a member campaigns although it is busy.
 const REFUSALS_MAX: u8 = 2;
 
+/// What a member without a leader knows of votes that only count if all members vote.
+#[derive(Clone, Debug)]
+pub(crate) struct Doubt {
+    /// All whose votes that takes.
+    pub voters: SortedSet<PeerId>,
+    /// Those among them whose logs may lack entries.
+    pub doubtful: SortedSet<PeerId>,
+    pub quorum: usize,
+}
+
 impl Core {
+    /// The doubt that may be why this member knows no leader, if there is any.
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        let own = self.votes_in_doubt().then_some(self.id);
+        let knows_members = self.managed || self.last().index > 0;
+        if self.leader.is_some() || !knows_members || own.is_none() && self.doubted.is_empty() {
+            return None;
+        }
+        Some(Doubt {
+            voters: self.peers().iter().chain(&self.assigned).copied().collect(),
+            doubtful: self.doubted.iter().copied().chain(own).collect(),
+            quorum: self.quorum(),
+        })
+    }
+
     /// Campaigns soon, if it does not lead already.
     pub fn campaign_soon(&mut self, now: Mono) {
         if !self.is_leader() {
@@ -154,6 +178,8 @@ impl Core {
             return self.pre_vote_request(now, request, reply);
         }
         let is_new_term = request.term > self.term;
+        let has_voted_in_vain =
+            is_new_term && self.is_vote_cast && self.leader_at.is_none() && self.leader.is_none();
         if is_new_term {
             self.follow(now, None);
             self.end_catch_up();
@@ -180,6 +206,10 @@ impl Core {
         let empty = self.votes_in_doubt();
         let response = VoteResponse { term: self.term, peer: self.id, granted, empty };
         self.actions.push(Action::Vote { to: reply, response });
+        if has_voted_in_vain && self.last().index > 0 {
+            // Only candidates hear who is in doubt, and this member may never become one.
+            self.request_terms();
+        }
     }
 
     /// Counts a vote, or learns that there is a later term.
@@ -195,6 +225,11 @@ impl Core {
     }
 
     pub(super) fn note_vote(&mut self, now: Mono, response: VoteResponse) {
+        if response.empty && self.leader.is_none() && self.members.has(response.peer) {
+            self.doubted.insert(response.peer);
+        } else {
+            self.doubted.remove(&response.peer);
+        }
         let is_asking =
             !matches!(self.role, Role::Follower(_)) || self.forgot_term() || self.is_pre_voting();
         if !is_asking || response.term > NUMBER_MAX {

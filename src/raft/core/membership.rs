@@ -106,8 +106,9 @@ impl Core {
             return Err(MembershipError::LeaderKnown);
         }
         let voters = self.members.voters();
-        let others =
-            voters.iter().filter(|peer| **peer != self.id && !peers.contains(peer)).count();
+        let stays = |peer: &&PeerId| **peer != self.id && !peers.contains(peer);
+        // A vote in doubt is of no use while an evicted peer is missing.
+        let others = voters.iter().filter(stays).filter(|it| !self.doubted.contains(it)).count();
         if others > voters.len() / 2 {
             return Err(MembershipError::QuorumPossible);
         }

@@ -43,6 +43,7 @@ mod term_query;
 mod terms;
 
 pub use action::{Action, Inbox, Snapshot, Source};
+pub(crate) use election::Doubt;
 pub use follower::CatchUp;
 pub use leader::ProposeError;
 pub use membership::MembershipError;
@@ -193,6 +194,8 @@ pub struct Core {
     /// The last index that is flushed or synced, as the configuration requires.
     persisted: u64,
     doubtful: bool,
+    /// The peers whose last answer was flagged as doubtful, since this member last knew a leader.
+    doubted: SortedSet<PeerId>,
     /// Set while it asks the others for the term that it has lost.
     query: Option<TermQuery>,
     /// Whether the current term's leader lacks entries that are committed here.
@@ -286,6 +289,7 @@ impl Core {
             terms,
             query: forgot_term.then(TermQuery::default),
             doubtful: doubtful || lost || forgot_term || (start.maybe_lost && last.index == 0),
+            doubted: SortedSet::new(),
             diverged: false,
             maybe_lost: start.maybe_lost,
             leader_at: None,
@@ -458,6 +462,7 @@ impl Core {
     fn set_leader(&mut self, leader: Option<PeerId>) {
         if leader.is_some() {
             (self.refusals, self.pre_vote) = (0, None);
+            self.doubted.clear();
         }
         let knew_everyone = self.leader == Some(self.id) || leader == Some(self.id);
         self.ahead &= leader.is_none();

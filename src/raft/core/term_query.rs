@@ -43,9 +43,14 @@ impl Core {
             self.end_query();
         } else if now >= query.next {
             query.next = now.after(ASK_AGAIN);
-            let request = VoteRequest { term: 0, last_term: 0, last_index: 0, candidate: self.id };
-            self.actions.push(Action::RequestVotes(request));
+            self.request_terms();
         }
+    }
+
+    /// Has the others answer with their terms, and whether they are in doubt.
+    pub(super) fn request_terms(&mut self) {
+        let request = VoteRequest { term: 0, last_term: 0, last_index: 0, candidate: self.id };
+        self.actions.push(Action::RequestVotes(request));
     }
 
     /// Notes another member's term. The caller has entered it, if it is a later one.

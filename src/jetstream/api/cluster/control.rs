@@ -280,7 +280,7 @@ impl ClusterApi {
         }
         let request: RemoveRequest = read(payload)?;
         let is_named = |id: &PeerId| match request.peer_id.is_empty() {
-            true => self.node.peers().name(*id).is_some_and(|name| name == request.peer),
+            true => *id == PeerId::of_server(&request.peer),
             false => id.to_string() == request.peer_id,
         };
         let peer = group.peers().into_iter().find(is_named);
