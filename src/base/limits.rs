@@ -463,6 +463,8 @@ pub const DESCRIPTOR_RESERVE: (u64, u64) = (8, 256);
 pub const OPEN_FILES_SHARE: u64 = 4;
 /// The store closes a file after one to two such periods without use.
 pub const OPEN_FILE_IDLE: Duration = Duration::from_secs(2);
+/// What streams in memory leave of their default limit, for the process itself, bytes.
+pub(crate) const PROCESS_MEMORY: u64 = 16 << 20;
 /// The store's cache takes at most one in this many bytes of the server's memory.
 pub const CACHE_SHARE: u64 = 8;
 /// The size of the store's cache where the server's memory is not known, bytes.

@@ -1,7 +1,7 @@
 //! Starts and stops JetStream: at startup, at shutdown and on reload.
 
 use super::Server;
-use super::room::{cache_room, promisable_memory, with_room};
+use super::room::{budget_memory, cache_room, promisable_memory, with_room};
 use super::store_dir::{self, StoreDirError};
 use crate::base::container::go_memory_limit;
 use crate::base::fs::FilePool;
@@ -134,6 +134,7 @@ impl Server {
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             context.max_payload.store(max_payload, Ordering::Relaxed);
         }
+        budget_memory(&context, &options.jetstream);
         let jetstream = Arc::new(JetStream::new(context.clone()));
         self.join_cluster(&jetstream, options).await?;
         if let Some(refusal) = self.adjust_accounts(&jetstream, options).await {
@@ -333,6 +334,7 @@ impl Server {
             max_store: or(options.jetstream.max_store, before.max_store),
             ..options.jetstream.clone()
         }));
+        budget_memory(ctx, &options.jetstream);
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             ctx.max_payload.store(max_payload, Ordering::Relaxed);
         }

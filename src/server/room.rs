@@ -1,10 +1,12 @@
-//! How much memory and disk JetStream may take where the configuration does not say.
+//! How much memory and disk JetStream may take where the configuration does not say, and keeping it
+//! within them.
 
 use crate::base::Env;
 use crate::base::container::{cgroup_memory_limit, go_memory_limit};
 use crate::base::fs::Fs;
 use crate::base::limits::{CACHE_BYTES_DEFAULT, CACHE_SHARE};
 use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::context::Context;
 use std::path::Path;
 
 /// The limits on a machine that does not tell what it has, bytes.
@@ -26,6 +28,13 @@ pub(super) fn with_room(env: &Env, dir: &Path, mut options: JetStreamOptions) ->
         options.max_memory = promisable_memory(env).min(contained);
     }
     options
+}
+
+/// Holds streams in memory to the default limit by what they really take. A `configured` limit counts
+/// only what they report.
+pub(super) fn budget_memory(ctx: &Context, configured: &JetStreamOptions) {
+    let default = u64::try_from(ctx.options.load().max_memory).ok();
+    ctx.memory.set_max(default.filter(|_| configured.max_memory < 0));
 }
 
 /// The memory that the limits of all accounts may add up to. The cgroup does not count here:

@@ -264,6 +264,10 @@ pub trait StreamStore: Send {
     fn subject_memory(&self) -> usize {
         0
     }
+    /// The memory that a store in memory takes, bytes; 0 for one in files.
+    fn footprint(&self) -> usize {
+        0
+    }
     /// Checks a message against the `DiscardPolicy::New` limits without storing it.
     ///
     /// # Errors

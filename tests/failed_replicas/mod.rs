@@ -3,6 +3,7 @@
 
 mod backlogs;
 mod failover;
+mod memory;
 mod mqtt;
 mod power_cuts;
 mod quiet;

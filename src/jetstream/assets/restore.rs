@@ -230,7 +230,7 @@ fn load(
 ) -> Result<Arc<Stream>, Failure> {
     let (mut from, _, created) = Store::open(account, dir)?;
     let mut to = Store::create(account, config, created)?;
-    let copied = to.copy(&mut from, account.ctx.now_ns());
+    let copied = to.copy(&mut from, account.ctx.memory.left(), account.ctx.now_ns());
     let stream = copied.map(|()| Stream::start(account, config.clone(), created, to));
     if let Ok(stream) = &stream {
         stream.recover_consumers();

@@ -7,6 +7,7 @@ use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Endpoint, Hub, service};
 use crate::config::feature_flags::Features;
 use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::common::footprint::MemoryBudget;
 use crate::jetstream::deadlines::Deadlines;
 use crate::jetstream::events::{self, OutOfStorage};
 use crate::jetstream::held::Tally;
@@ -61,6 +62,8 @@ pub struct Context {
     pub elections: ThreadShare,
     /// Bytes that streams use.
     pub usage: Usage,
+    /// What streams in memory really take.
+    pub memory: Arc<MemoryBudget>,
     /// Bytes that streams have reserved.
     pub reservations: Reservations,
     /// Timers of streams and consumers.
@@ -137,6 +140,7 @@ impl Context {
             commits: CommitPool::new(tasks, COMMIT_THREADS),
             elections: ThreadShare::new(tasks, ELECTION_THREADS),
             usage: Usage::default(),
+            memory: Arc::default(),
             reservations: Reservations::default(),
             deadlines: Arc::default(),
             max_payload: AtomicUsize::new(MAX_PAYLOAD),

@@ -7,6 +7,7 @@
 //! | [`deadlines`] | the timers of streams, consumers and groups |
 //! | [`errors`] | the errors of the API |
 //! | [`events`] | advisories under `$JS.EVENT.` |
+//! | [`footprint`] | what streams in memory really take |
 //! | [`held`] | memory that accounts hold outside their streams |
 //! | [`kept_reply`] | reply subjects that wait for their answer |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
@@ -25,6 +26,7 @@ pub mod context;
 pub mod deadlines;
 pub mod errors;
 pub mod events;
+pub mod footprint;
 pub mod held;
 pub mod kept_reply;
 pub mod latencies;

@@ -9,6 +9,9 @@ use crate::model::{StorageType, StreamConfig};
 use crate::raft::wire::PeerId;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+/// A small message with a subject of its own takes about this many times its size in memory.
+const FOOTPRINT_FACTOR: u64 = 16;
+
 /// Bytes in use.
 #[derive(Debug, Default)]
 pub struct Usage {
@@ -150,7 +153,9 @@ impl AccountContext {
         }
         // As upstream, the last message may exceed the server's limit. It must not take MQTT's reserve.
         let more = if leaves_reserve(stream) { grown + size } else { grown };
-        if self.ctx.usage.get(storage).saturating_add(more) > self.server_max(stream) {
+        if self.ctx.usage.get(storage).saturating_add(more) > self.server_max(stream)
+            || self.memory_left(stream) < grown + size
+        {
             if !self.ctx.usage.is_full.swap(true, Ordering::Relaxed) {
                 log.error(format_args!("JetStream {kind} resource limits exceeded for server"));
             }
@@ -159,10 +164,28 @@ impl AccountContext {
         Ok(())
     }
 
+    /// Bytes that a stream may take at once, before [`AccountContext::check_usage`] has to look again.
+    pub(crate) fn unchecked_room(&self, stream: &StreamConfig) -> u64 {
+        match stream.storage {
+            StorageType::File => self.room(stream),
+            StorageType::Memory => self.room(stream).min(self.ctx.memory.left() / FOOTPRINT_FACTOR),
+        }
+    }
+
+    /// What the memory of this server, and of the stream's other servers, has left for it.
+    fn memory_left(&self, stream: &StreamConfig) -> u64 {
+        let (budget, now) = (&self.ctx.memory, || self.ctx.hub.env.clock().now());
+        match stream.storage {
+            StorageType::File => u64::MAX,
+            StorageType::Memory if budget.is_held_back(&self.account.name, &stream.name, now) => 0,
+            StorageType::Memory => budget.left(),
+        }
+    }
+
     /// Bytes by which a stream may grow.
     pub fn room(&self, stream: &StreamConfig) -> u64 {
         let server = self.server_max(stream).saturating_sub(self.ctx.usage.get(stream.storage));
-        server.min(self.account_room(stream).unwrap_or(0))
+        server.min(self.account_room(stream).unwrap_or(0)).min(self.memory_left(stream))
     }
 
     /// The account's limit for a stream's kind of storage, in bytes.

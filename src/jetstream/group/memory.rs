@@ -1,4 +1,5 @@
-//! Counts a group's cached entries, and its log if that is in memory, against its account.
+//! Counts a group's cached entries, and its log if that is in memory, against its account and
+//! the server.
 
 use super::State;
 use crate::base::limits::{RESERVED_LOG_BYTES, SHORT_LOG_BYTES};
@@ -21,15 +22,20 @@ impl LogMemory {
 }
 
 impl State {
-    /// Updates the count. If the account has too much, shrinks the cache and returns true.
+    /// Updates the count. If the account has too much, shrinks the cache. Returns whether it or the
+    /// server has.
     pub(super) fn count_memory(&mut self) -> bool {
-        let (Some(memory), Some(log)) = (&mut self.memory, &mut self.log) else { return false };
+        let Some(log) = &mut self.log else { return false };
         let of_log = if log.is_in_files() { 0 } else { log.bytes() as usize };
+        // Each entry also has its place in the log, and the allocator rounds it up.
+        self.footprint.set(if of_log > 0 { of_log * 3 / 2 + self.recent.bytes() } else { 0 });
+        let is_crowded = of_log > 0 && self.footprint.is_crowded();
+        let Some(memory) = &mut self.memory else { return is_crowded };
         memory.held.set(of_log + self.recent.bytes());
         let is_short = memory.held.of_all() > memory.max;
         if is_short {
             self.recent.shrink_to(SHORT_LOG_BYTES);
         }
-        is_short
+        is_short || is_crowded
     }
 }

@@ -83,6 +83,7 @@ use crate::base::call::Call;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
+use crate::jetstream::common::footprint::Footprint;
 use crate::jetstream::common::request::CededTerm;
 use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Lane, Timed};
@@ -150,6 +151,7 @@ struct State {
     always_synced: bool,
     recent: EntryCache,
     memory: Option<LogMemory>,
+    footprint: Footprint,
     /// The last entry that was added to the log and not reported to the core.
     unsaved: Option<(u64, u64)>,
     /// Term and index of the last entry that was in the log when its last sync began.
@@ -264,6 +266,7 @@ impl Group {
                     always_synced,
                     recent: EntryCache::default(),
                     memory: None,
+                    footprint: ctx.memory.part(),
                     unsaved: None,
                     syncing: (0, 0),
                     syncs_requested: 0,
@@ -392,6 +395,7 @@ impl Group {
         state.subs.drain(..).for_each(|sub| sub.close());
         state.recent = EntryCache::default();
         (state.memory, state.unsaved) = (None, None);
+        state.footprint.set(0);
         state.held.clear();
         state.log.take()
     }

@@ -8,12 +8,14 @@
 //! | `leader.rs` | proposing changes, with the decisions of `plan` |
 //! | `assignments.rs` | upstream's servers have their own consumers assigned and deleted |
 //! | `results.rs` | reports of assignments that a server failed to run |
+//! | `memory.rs` | holding back streams whose replica is short of memory |
 //! | `waits.rs` | telling operators for which servers a group waits |
 //! | `extension.rs` | a leaf node's part in the meta group of its hub |
 
 mod assignments;
 mod extension;
 mod leader;
+mod memory;
 mod owner;
 mod results;
 mod waits;
@@ -36,7 +38,7 @@ use crate::jetstream::group::{Beats, Group, GroupSetup, Node, Owner};
 use crate::jetstream::plan::peers::Peer;
 use crate::model::StorageType;
 use crate::raft::log::LogError;
-use crate::raft::wire::{Extension, PeerState};
+use crate::raft::wire::{Extension, PeerId, PeerState};
 use arc_swap::ArcSwap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -149,6 +151,7 @@ impl Cluster {
             CONSUMER_RECONCILE,
             CONSUMER_CREATE,
             CONSUMER_DELETE,
+            memory::OVERDRAWN,
         ] {
             self.node.subscribe(&self.endpoint, subject, subject);
         }
@@ -170,6 +173,7 @@ impl Cluster {
             self.assets.clone().run(),
             self.run_upkeep(),
             self.time_out_confirmation(),
+            self.report_lack_of_memory(),
             self.report_waits()
         );
     }
@@ -250,6 +254,10 @@ impl Service for Cluster {
                     }
                 }
                 SHUTDOWN | LAME_DUCK => self.node.update_peers(|peers| peers.left(arrival.payload)),
+                memory::OVERDRAWN => {
+                    let (cluster, peer) = (self.clone(), PeerId::decode(arrival.payload));
+                    self.reports.spawn(move || peer.into_iter().for_each(|it| cluster.spare(it)));
+                }
                 USAGE => self.assets.take_usage(arrival),
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),
                 STREAM_RECONCILE | CONSUMER_RECONCILE if self.node.is_meta_leader() => {

@@ -80,7 +80,7 @@ impl Drop for Locked<'_> {
             self.stream.counted.store(now, Ordering::Relaxed);
             self.stream.count(now, before);
             let State { store, ingest, .. } = &mut *self.state;
-            ingest.count_held(store.get().subject_memory(), now);
+            ingest.count_held(store.get(), now);
         }
     }
 }

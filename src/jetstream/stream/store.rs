@@ -122,10 +122,11 @@ impl Store {
         matches!(self, Self::File(store) if store.wants_maintenance())
     }
 
-    /// Copies all messages of `from` into this empty store. Blocks.
+    /// Copies all messages of `from` into this empty store, unless they take more than `memory` bytes. Blocks.
     pub(in crate::jetstream) fn copy(
         &mut self,
         from: &mut Self,
+        memory: u64,
         now_ns: i64,
     ) -> Result<(), StoreError> {
         let (from, to) = (from.get_mut(), self.get_mut());
@@ -150,6 +151,9 @@ impl Store {
                 ttl_s: message::ttl_s(message.headers()),
             };
             to.store_raw(new, message.seq, message.time_ns, false)?;
+            if to.footprint() as u64 > memory {
+                return Err(StoreError::MaxBytes);
+            }
             next = message.seq + 1;
         }
         if state.last_seq >= next {
@@ -172,5 +176,23 @@ impl Store {
             Self::File(store) => store.delete(),
             Self::Memory(store) => store.delete(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Env;
+
+    #[test]
+    fn a_copy_ends_with_the_memory() {
+        let config = StreamConfig { storage: StorageType::Memory, ..StreamConfig::default() };
+        let new =
+            || Store::Memory(Box::new(MemoryStore::new(&Env::simulated(1), &config).unwrap()));
+        let (mut from, message) = (new(), NewMessage { subject: b"a", ..NewMessage::default() });
+        (0..1000).for_each(|_| _ = from.get_mut().store(message, 1).unwrap());
+        let needed = from.get().footprint() as u64;
+        assert!(new().copy(&mut from, needed, 1).is_ok());
+        assert!(matches!(new().copy(&mut from, needed / 2, 1), Err(StoreError::MaxBytes)));
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::store::stream::{NewMessage, StoredMessage};
 use std::collections::BTreeMap;
+use std::mem;
 use std::ops::RangeInclusive;
 use zeroize::Zeroize;
 
@@ -78,11 +79,23 @@ pub fn size_of(message: &NewMessage<'_>) -> u64 {
     (message.subject.len() + message.headers.len() + message.payload.len()) as u64 + OVERHEAD
 }
 
+/// What the allocator takes for `len` bytes: it has four sizes for each doubling, and from 16 KiB on
+/// whole pages, the first of which it fills in part.
+pub fn allocated(len: usize) -> usize {
+    const PAGE: usize = 4096;
+    match len {
+        ..=128 => len.next_multiple_of(16),
+        129..16384 => len.next_multiple_of(len.next_power_of_two() / 8),
+        _ => len.next_multiple_of(PAGE) + PAGE,
+    }
+}
+
 /// Messages by sequence.
 #[derive(Debug, Default)]
 pub struct Messages {
     segments: BTreeMap<u64, Segment>,
     len: u64,
+    footprint: usize,
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +106,14 @@ struct Segment {
 }
 
 impl Segment {
+    /// The memory for its slots, and for its place in a map whose nodes may be half empty.
+    fn footprint(&self) -> usize {
+        match self.slots.capacity() * mem::size_of::<(u64, Option<Message>)>() {
+            0 => 0,
+            slots => allocated(slots) + 2 * mem::size_of::<(u64, Self)>(),
+        }
+    }
+
     /// The index of the first slot with this sequence or a later one.
     fn index(&self, seq: u64) -> usize {
         let Some((first, _)) = self.slots.first() else { return 0 };
@@ -116,6 +137,11 @@ impl Messages {
         self.len
     }
 
+    /// The memory that they take, bytes.
+    pub fn footprint(&self) -> usize {
+        self.footprint
+    }
+
     pub fn get(&self, seq: u64) -> Option<&Message> {
         // Most calls are for a recent message, and the last segment needs no search.
         let last = self.segments.last_key_value().filter(|(at, _)| **at == seq / SPAN);
@@ -135,9 +161,17 @@ impl Messages {
         let segment = self.segments.entry(seq / SPAN).or_default();
         let at = segment.index(seq);
         if segment.slots.get(at).is_none_or(|(found, _)| *found != seq) {
+            if segment.slots.len() == segment.slots.capacity() {
+                self.footprint -= segment.footprint();
+                segment.slots.reserve(1);
+                self.footprint += segment.footprint();
+            }
             segment.slots.insert(at, (seq, None));
         }
-        let new = u64::from(segment.slots[at].1.replace(message).is_none());
+        self.footprint += allocated(message.bytes.len());
+        let old = segment.slots[at].1.replace(message);
+        self.footprint -= old.as_ref().map_or(0, |old| allocated(old.bytes.len()));
+        let new = u64::from(old.is_none());
         segment.len += new;
         self.len += new;
     }
@@ -148,12 +182,16 @@ impl Messages {
         let message = segment.slot(seq)?.take()?;
         segment.len -= 1;
         self.len -= 1;
+        self.footprint -= allocated(message.bytes.len());
         if segment.len == 0 {
+            self.footprint -= segment.footprint();
             self.segments.remove(&at);
         } else if segment.slots.len() as u64 > segment.len * SLOTS_PER_MESSAGE {
             // Limits count only messages, so empty slots must not outweigh them.
+            self.footprint -= segment.footprint();
             segment.slots.retain(|(_, message)| message.is_some());
             segment.slots.shrink_to_fit();
+            self.footprint += segment.footprint();
         }
         Some(message)
     }

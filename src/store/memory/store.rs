@@ -12,6 +12,11 @@ use crate::store::stream_state::{DeleteBlock, EncodedStreamState};
 use std::collections::BTreeMap;
 use std::mem;
 
+/// About what an empty stream, the time to live of a message and a schedule take in memory.
+const STREAM_BYTES: usize = 16 << 10;
+const EXPIRY_BYTES: usize = 40;
+const SCHEDULE_BYTES: usize = 256;
+
 impl StreamStore for MemoryStore {
     fn kind(&self) -> StorageType {
         StorageType::Memory
@@ -27,6 +32,12 @@ impl StreamStore for MemoryStore {
 
     fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    fn footprint(&self) -> usize {
+        let deadlines = self.expiries.len() * EXPIRY_BYTES
+            + self.schedules.as_ref().map_or(0, |all| all.len() * SCHEDULE_BYTES);
+        STREAM_BYTES + self.messages.footprint() + self.subjects.footprint() + deadlines
     }
 
     fn last_seq(&self) -> u64 {

@@ -1,21 +1,42 @@
 //! The subjects of a memory store: a hash table for single subjects, and a sorted tree for filters.
 
+use super::messages::allocated;
 use crate::ds::subject_tree::SubjectTree;
 use crate::model::SimpleState;
 use crate::store::stream::Filter;
 use hashbrown::HashMap;
 use std::ops::ControlFlow;
 
+/// A subject's part of the table while that grows: the old one is full, and the new one twice as large.
+const TABLE_BYTES: usize = 3 * (size_of::<(Box<[u8]>, SimpleState)>() + 1) * 8 / 7;
+/// A subject's part of the tree's nodes, if it branches off as it does among random names.
+const TREE_BYTES: usize = 80;
+/// A table does not shrink for fewer subjects than this.
+const TABLE_KEPT: usize = 128;
+/// The tree keeps a part of a subject up to this length within its node.
+const INLINE_LEN: usize = 22;
+
+/// The memory for a subject outside the table. The tree may share its bytes with others, or not.
+fn footprint(subject: &[u8]) -> usize {
+    allocated(subject.len()) * (1 + usize::from(subject.len() > INLINE_LEN)) + TREE_BYTES
+}
+
 /// The state of each subject.
 #[derive(Debug, Default)]
 pub struct Subjects {
     states: HashMap<Box<[u8]>, SimpleState>,
     names: SubjectTree<()>,
+    footprint: usize,
 }
 
 impl Subjects {
     pub fn len(&self) -> usize {
         self.states.len()
+    }
+
+    /// The memory that they take, bytes. It includes the table's next growth, which comes all at once.
+    pub fn footprint(&self) -> usize {
+        self.footprint + self.states.allocation_size().max(self.len() * TABLE_BYTES)
     }
 
     pub fn get(&self, subject: &[u8]) -> Option<&SimpleState> {
@@ -32,6 +53,7 @@ impl Subjects {
         // which subjects are.
         if !subject.is_empty() && !subject.contains(&0x7f) {
             self.names.insert(subject, ());
+            self.footprint += footprint(subject);
             let state = SimpleState { messages: 1, first_seq: seq, last_seq: seq };
             self.states.insert(subject.into(), state);
         }
@@ -45,6 +67,10 @@ impl Subjects {
         if state.messages == 0 {
             self.states.remove(subject);
             self.names.remove(subject);
+            self.footprint -= footprint(subject);
+            if self.states.capacity() > 8 * self.len().max(TABLE_KEPT) {
+                self.states.shrink_to(2 * self.len());
+            }
             return;
         }
         if prev == 0 {

@@ -111,3 +111,22 @@ fn queries_follow_few_links_of_long_subjects() {
     });
     assert!(work < 200, "{work}");
 }
+
+#[test]
+fn the_footprint_follows_the_messages() {
+    let mut store = store(StreamConfig::default());
+    let empty = store.footprint();
+    for n in 0..10_000 {
+        let subject = format!("a.{n}");
+        store.store(NewMessage { subject: subject.as_bytes(), ..Default::default() }, 1).unwrap();
+    }
+    let full = store.footprint();
+    assert!(full as u64 > 10 * store.bytes(), "{full}");
+    (1..=10_000).filter(|seq| seq % 100 > 0).for_each(|seq| _ = store.remove(seq).unwrap());
+    assert!(store.footprint() < full / 20, "{}", store.footprint());
+    store.compact(10_000).unwrap();
+    store.remove(10_000).unwrap();
+    assert_eq!(store.messages.footprint(), 0);
+    store.purge().unwrap();
+    assert_eq!(store.footprint(), empty);
+}

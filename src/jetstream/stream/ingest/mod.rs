@@ -67,6 +67,7 @@ use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES, RESERVED_SUBJECT_BY
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service};
+use crate::jetstream::common::footprint::Footprint;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group;
 use crate::jetstream::held::Held;
@@ -133,6 +134,7 @@ pub struct IngestState {
     /// The same for the store's subjects, and for the messages in flight.
     subjects_held: Held,
     proposed_held: Held,
+    footprint: Footprint,
     /// Id of the last message; empty if it had none.
     last_id: Vec<u8>,
     atomic: atomic::Batches,
@@ -379,7 +381,8 @@ impl Stream {
             let proposed_by_others = ingest.proposed_held.of_others() as u64;
             let refuses_subjects = is_file
                 && account.exceeds_overhead(ingest.subjects_held.of_all(), RESERVED_SUBJECT_BYTES);
-            let (room, bytes_before) = (account.room(&self.config.load()), store.get().bytes());
+            let (room, bytes_before) =
+                (account.unchecked_room(&self.config.load()), store.get().bytes());
             readers.begin(store.get(), removals);
             let mut turn = Turn {
                 readers,
@@ -489,6 +492,7 @@ impl IngestState {
                 StorageType::File => account.held.proposed_to_files.hold(),
                 StorageType::Memory => account.held.proposed_to_memory.hold(),
             },
+            footprint: ctx.memory.part(),
             rng,
             last_id: Vec::new(),
             atomic: atomic::Batches::default(),
@@ -514,14 +518,19 @@ impl IngestState {
         self.written.close();
         self.ids_held.set(0);
         self.subjects_held.set(0);
+        self.footprint.set(0);
         self.proposed_held.set(0);
     }
 
-    /// Counts the memory for `subjects` against the account, and what the messages in flight add to
+    /// Counts the memory for the store's subjects against the account, and what the messages in flight add to
     /// the `stored` bytes.
-    pub(super) fn count_held(&mut self, subjects: usize, stored: u64) {
+    pub(super) fn count_held(&mut self, store: &dyn StreamStore, stored: u64) {
         if !self.is_closed {
-            self.subjects_held.set(subjects);
+            self.subjects_held.set(store.subject_memory());
+            if let footprint @ 1.. = store.footprint() {
+                // The tables of the ids may be half empty.
+                self.footprint.set(footprint + 2 * self.ids.bytes());
+            }
             self.proposed_held.set(self.growth_in_flight(stored) as usize);
         }
     }
