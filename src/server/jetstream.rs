@@ -1,7 +1,7 @@
 //! Starts and stops JetStream: at startup, at shutdown and on reload.
 
 use super::Server;
-use super::room::{budget_memory, cache_room, promisable_memory, with_room};
+use super::room::{budget_memory, cache_room, promisable_memory, reclaim_while_tight, with_room};
 use super::store_dir::{self, StoreDirError};
 use crate::base::container::go_memory_limit;
 use crate::base::fs::FilePool;
@@ -145,6 +145,7 @@ impl Server {
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
         tasks.spawn_abortable(self.clone().release_idle_cache());
+        tasks.spawn_abortable(reclaim_while_tight(jetstream.clone()));
         if let Some(pool) = ctx.hub.env.file_pool() {
             // Recovery has opened every stream.
             pool.close_all();

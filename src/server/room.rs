@@ -6,8 +6,11 @@ use crate::base::container::{cgroup_memory_limit, go_memory_limit};
 use crate::base::fs::Fs;
 use crate::base::limits::{CACHE_BYTES_DEFAULT, CACHE_SHARE};
 use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::JetStream;
 use crate::jetstream::context::Context;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The limits on a machine that does not tell what it has, bytes.
 const DISK: i64 = 1 << 40;
@@ -15,6 +18,7 @@ const MEMORY: i64 = 256 << 20;
 /// Levels of directories in a store: account, `streams`, stream, `obs`, consumer, and a reserve.
 /// Ends the walk through a loop of links.
 const DEPTH_MAX: usize = 8;
+const RECLAIM_EVERY: Duration = Duration::from_secs(1);
 
 /// Fills in the limits that are not configured: three quarters of what there is. Blocks.
 pub(super) fn with_room(env: &Env, dir: &Path, mut options: JetStreamOptions) -> JetStreamOptions {
@@ -35,6 +39,19 @@ pub(super) fn with_room(env: &Env, dir: &Path, mut options: JetStreamOptions) ->
 pub(super) fn budget_memory(ctx: &Context, configured: &JetStreamOptions) {
     let default = u64::try_from(ctx.options.load().max_memory).ok();
     ctx.memory.set_max(default.filter(|_| configured.max_memory < 0));
+}
+
+/// Has streams compact their files while the disk is short of room, also idle ones. Never returns.
+pub(super) async fn reclaim_while_tight(jetstream: Arc<JetStream>) {
+    let ctx = jetstream.context();
+    loop {
+        ctx.hub.env.clock().sleep(RECLAIM_EVERY).await;
+        if ctx.hub.env.space().is_tight() {
+            let accounts = jetstream.accounts();
+            let streams = accounts.into_iter().flat_map(|account| account.streams());
+            ctx.tasks.blocking(move || streams.for_each(|stream| stream.reclaim_room())).await;
+        }
+    }
 }
 
 /// The memory that the limits of all accounts may add up to. The cgroup does not count here:

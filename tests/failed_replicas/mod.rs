@@ -7,6 +7,7 @@ mod memory;
 mod mqtt;
 mod power_cuts;
 mod quiet;
+mod removed_data;
 mod restores;
 mod waits;
 

@@ -5,6 +5,7 @@
 //!     meta.inf meta.sum [meta.key]              configuration, its hash, the stream's key
 //!     msgs/<N>.blk [<N>.key]                    blocks of messages and their keys, N from 1
 //!     msgs/index.db [thw.db sched.db]           state, expiries, schedules
+//!     [unswept.idx]                             empty; blocks still have purged messages
 //!     [compacted.idx]                           how far a replica's blocks may be compacted
 //!     [sources.db]                              how far the stream's sources were read
 //!     obs/<consumer>/meta.inf meta.sum [meta.key] o.dat [o.log]
@@ -50,6 +51,8 @@ pub const META_KEY: &str = "meta.key";
 pub const CONVERTING: &str = "converting.key";
 /// A sequence up to which compaction may have left gaps between the blocks of a replica. It was synced.
 pub const COMPACTED: &str = "compacted.idx";
+/// An empty file that exists while blocks have records of purged or erased messages.
+pub(crate) const UNSWEPT: &str = "unswept.idx";
 /// The state of a stream.
 pub const INDEX: &str = "index.db";
 /// When messages expire; in the folder of blocks.

@@ -336,6 +336,8 @@ impl Stream {
             if has_spent && !ingest.has_maintenance {
                 ingest.task_deadlines.plan(Task::Reclaim, now_ns);
             }
+            let State { store, ingest, .. } = &mut *state;
+            upkeep::plan_sweep(store, &mut ingest.task_deadlines, now, now_ns);
             ingest.task_deadlines.arm(now, now_ns)
         };
         next.into_iter().for_each(|at| self.arm(at));
@@ -441,6 +443,7 @@ impl Stream {
                 if store.wants_maintenance() {
                     deadlines.plan(Task::Reclaim, now_ns.saturating_add(upkeep::SOON_NS));
                 }
+                upkeep::plan_sweep(store, deadlines, now, now_ns);
             }
             (sync, ingest.task_deadlines.arm(now, now_ns), failed)
         });

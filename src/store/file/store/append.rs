@@ -202,7 +202,10 @@ impl FileStore {
         if let Some(before) = self.blocks.back_mut() {
             index = before.index.checked_add(1).ok_or(StoreError::SequenceMismatch)?;
             before.flush(&mut self.disk)?;
-            if self.config.compression == StoreCompression::S2 && before.is_open() {
+            if self.config.compression == StoreCompression::S2
+                && before.is_open()
+                && self.disk.env.space().has_room_for(before.len())
+            {
                 self.drop_index()?;
                 if let Some(before) = self.blocks.back_mut() {
                     before.pack(&mut self.disk)?;

@@ -108,7 +108,7 @@ impl Body {
     }
 
     /// Length of the records, also if the file is compressed.
-    fn records_len(&mut self, disk: &Disk) -> io::Result<u64> {
+    pub fn records_len(&mut self, disk: &Disk) -> io::Result<u64> {
         if self.packed && self.pieces.is_none() {
             let written = self.written;
             self.pieces = Some(Pieces::list(self.file(disk)?, written)?);

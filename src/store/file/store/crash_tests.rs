@@ -31,6 +31,7 @@ enum Step {
     Compact(Index),
     Truncate(Index),
     Maintain,
+    Sweep,
     Checkpoint,
     Reopen,
 }
@@ -48,6 +49,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => any::<Index>().prop_map(Step::Compact),
         1 => any::<Index>().prop_map(Step::Truncate),
         2 => Just(Step::Maintain),
+        2 => Just(Step::Sweep),
         1 => Just(Step::Checkpoint),
         1 => Just(Step::Reopen),
     ]
@@ -160,6 +162,10 @@ impl Run {
             Step::Truncate(index) if last > 0 => store.truncate(pick(index), NOW_NS)?,
             Step::Truncate(_) => {}
             Step::Maintain => store.maintain()?,
+            Step::Sweep => {
+                (0..store.blocks()).for_each(|at| store.plan_sweep(at, sweep::SOON));
+                sweep_tests::sweep_all(store, NOW_NS)?;
+            }
             Step::Checkpoint => {
                 store.checkpoint()?;
                 durable = true;
@@ -346,4 +352,18 @@ fn a_sync_beside_a_failed_purge_reports_only_what_is_durable() {
             assert_eq!(reopen(&fs.crash(seed)).last_seq(), 3, "failed at {at}");
         }
     }
+}
+
+#[test]
+fn a_sweep_keeps_what_remains() {
+    use Step::{PurgeSubject, Store, Sweep, Sync};
+    let mut steps: Vec<_> = (0..9).map(|n| Store(n % 3, 60)).collect();
+    steps.extend([Sync, PurgeSubject(2), Sweep, Store(0, 5), PurgeSubject(0), Sweep]);
+    steps.extend([PurgeSubject(1), Sweep]);
+    crash_everywhere(
+        StreamConfig { name: "S".into(), ..Default::default() },
+        options(None),
+        &steps,
+        1,
+    );
 }

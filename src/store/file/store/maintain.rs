@@ -18,6 +18,13 @@ use std::path::{Path, PathBuf};
 /// Dropping this many subjects is a long step.
 const LONG_SHEDDING: usize = 128 * 1024;
 
+/// On a disk that is short of room, a block is rewritten to gain one part in this many, and at least
+/// this many bytes.
+const TIGHT_SHARE: u64 = 16;
+const TIGHT_GAIN: u64 = 16 * 1024;
+/// The same part for the oldest of several blocks, while a limit empties it from its front anyway.
+const OLDEST_SHARE: u64 = 4;
+
 /// A point-in-time copy of a store's state, which can be written without borrowing the store.
 #[must_use]
 pub struct Checkpoint {
@@ -79,7 +86,26 @@ type StateFile = (PathBuf, Option<Vec<u8>>);
 impl FileStore {
     /// Whether [`FileStore::maintain`] should be called soon, to remove blocks or subjects.
     pub fn wants_maintenance(&self) -> bool {
-        self.spent || self.subjects.is_bloated()
+        (self.spent || self.subjects.is_bloated()) && self.failed.is_none()
+    }
+
+    /// Asks for maintenance if the disk is short of room, and that would free some.
+    pub(crate) fn check_tight_space(&mut self) {
+        self.spent = self.spent
+            || self.disk.env.space().is_tight()
+                && (0..self.blocks.len())
+                    .any(|at| self.has_gain(at) && self.has_room_to_rewrite(at));
+    }
+
+    /// Whether a block is worth its rewrite on a disk that is short of room.
+    fn has_gain(&self, at: usize) -> bool {
+        let block = &self.blocks[at];
+        let is_oldest = at == 0
+            && block.deleted.is_empty()
+            && self.blocks.len() as u64 >= TIGHT_SHARE / OLDEST_SHARE;
+        let share = if is_oldest { OLDEST_SHARE } else { TIGHT_SHARE };
+        let gain = block.len().saturating_sub(block.bytes);
+        !block.compact && gain >= TIGHT_GAIN.max(block.len() / share)
     }
 
     /// Defers removing blocks that a limit empties to [`FileStore::maintain`], so that storing a
@@ -131,12 +157,15 @@ impl FileStore {
         }
     }
 
-    /// Rewrites blocks that have lost more than half of their content, and removes empty ones.
+    /// Rewrites blocks that have lost more than half of their content, and removes empty ones. If the
+    /// disk is short of room, less is enough, also in the last block.
     fn compact_blocks(&mut self) -> Result<(), StoreError> {
         // The bytes of deleted records so far, less those of the tombstones that they can explain.
         let (mut at, mut deleted) = (0, 0_u64);
         let mut earlier_len = 0;
-        while at + 1 < self.blocks.len() {
+        let is_tight = self.disk.env.space().is_tight();
+        while at < self.blocks.len() {
+            let is_last = at + 1 == self.blocks.len();
             let Some(block) = self.blocks.get_mut(at) else { break };
             let dead = block.len().saturating_sub(block.bytes);
             if block.compact && deleted < dead && earlier_len < block.doubted_at {
@@ -144,7 +173,9 @@ impl FileStore {
                 (block.compact, block.doubted_at) = (false, earlier_len);
             }
             let sparse = block.bytes.saturating_mul(2) < block.len() && !block.compact;
-            if !sparse {
+            let is_due = sparse && !is_last || is_tight && self.has_gain(at);
+            let block = &self.blocks[at];
+            if !is_due {
                 earlier_len += block.len();
                 deleted = if block.compact { deleted.saturating_sub(dead) } else { deleted + dead };
                 at += 1;
@@ -156,7 +187,9 @@ impl FileStore {
             }
             let stays = self.blocks.get(at).is_some_and(|block| block.index == index);
             if stays {
-                self.rewrite_block(at)?;
+                if self.has_room_to_rewrite(at) {
+                    self.rewrite_block(at)?;
+                }
                 earlier_len += self.blocks.get(at).map_or(0, |block| block.len());
                 at += 1;
             }
@@ -181,7 +214,7 @@ impl FileStore {
             let fs = self.disk.env.fs();
             gone(fs.remove_file(&self.disk.dir.join(layout::INDEX)))?;
             fs.sync_dir(&self.disk.dir)?;
-            (self.indexed, self.dir_unsynced) = (false, false);
+            (self.indexed, self.dir_unsynced, self.dirty) = (false, false, true);
         }
         Ok(())
     }
@@ -274,6 +307,11 @@ impl FileStore {
         if let Some(index) = self.encoded_index()? {
             files.push((self.disk.dir.join(layout::INDEX), Some(index)));
         }
+        let len = files.iter().flat_map(|(_, content)| content).map(Vec::len).sum::<usize>();
+        if !self.disk.env.space().has_room_for(len as u64) {
+            // The next start reads the rest from the records.
+            files.retain(|(path, _)| path.ends_with(layout::SOURCES));
+        }
         Ok(files)
     }
 
@@ -300,7 +338,7 @@ impl FileStore {
             let sync = store.sync_batch()?;
             let files = if store.dirty { store.state_files()? } else { Vec::new() };
             // Changes from now on are not part of the checkpoint.
-            store.dirty = false;
+            store.dirty &= !files.iter().any(|(path, _)| path.ends_with(layout::INDEX));
             let (env, folder) = (store.disk.env.clone(), store.folder.clone());
             Ok(Checkpoint { env, sync, folder, files, epoch: store.epoch })
         })

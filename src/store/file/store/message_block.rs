@@ -13,6 +13,7 @@ use super::disk::Disk;
 use super::places::Places;
 use super::postings::Postings;
 use super::window::Part;
+use crate::base::Mono;
 use crate::base::cache::Cached;
 use crate::base::fs::File;
 use crate::base::long_step::{self, BYTES_PER_UNIT};
@@ -44,6 +45,10 @@ pub(super) struct MessageBlock {
     pub doubted_at: u64,
     /// Its length when it was last found empty, but kept for its tombstones.
     pub kept_at: u64,
+    /// When the records of removed messages have to leave the file; see [`super::sweep`].
+    pub sweep_at: Option<Mono>,
+    /// Whether an erased message may be among them.
+    pub is_erased: bool,
     /// The store's count of reads when the block was last read.
     pub used: u64,
     hash: KeyedHash,
@@ -52,7 +57,8 @@ pub(super) struct MessageBlock {
     /// Its messages by subject, loaded only while searches need them.
     pub postings: Cached<Postings>,
     pub census: Census,
-    may_have_tombstones: bool,
+    /// How many tombstones it has, if that is known.
+    tombstones: Option<u64>,
 }
 
 impl MessageBlock {
@@ -85,7 +91,7 @@ impl MessageBlock {
         let mut block = Self::recovered(disk, &state, written, false);
         block.places = Places::empty();
         block.body.open = true;
-        (block.census, block.may_have_tombstones) = (Census::empty(), written > 0);
+        (block.census, block.tombstones) = (Census::empty(), Some(written / EMPTY_LEN as u64));
         block
     }
 
@@ -106,13 +112,15 @@ impl MessageBlock {
             unsynced: false,
             compact: false,
             doubted_at: u64::MAX,
+            sweep_at: None,
+            is_erased: false,
             used: 0,
             hash: KeyedHash::for_block(&disk.stream, state.index),
             body: Body::new(state.index, written, packed),
             places: Places::default(),
             postings: Cached::default(),
             census: Census::default(),
-            may_have_tombstones: true,
+            tombstones: None,
         }
     }
 
@@ -226,7 +234,7 @@ impl MessageBlock {
 
     /// Appends a tombstone for message `seq`, in this block or an earlier one.
     pub fn append_tombstone(&mut self, (seq, time_ns): Stamp) -> Result<(), StoreError> {
-        self.may_have_tombstones = true;
+        self.tombstones = self.tombstones.map(|count| count + 1);
         append_tombstone(&mut self.body.tail, &self.hash, seq, time_ns)
             .map_err(|_| StoreError::TooLarge)?;
         Ok(())
@@ -347,10 +355,24 @@ impl MessageBlock {
         Ok(self.places.has(&mut self.body, disk, seq)?)
     }
 
+    /// Whether the file may have more than the block's messages.
+    pub fn may_have_removed(&self) -> bool {
+        self.body.packed || self.len() != self.bytes
+    }
+
+    /// Whether the file has the record of a removed message.
+    pub fn has_removed(&mut self, disk: &mut Disk) -> io::Result<bool> {
+        let mut records = 0;
+        if self.may_have_removed() && self.body.records_len(disk)? != self.bytes {
+            self.body.scan(disk, |_, header| records += u64::from(header.kind == Kind::Message))?;
+        }
+        Ok(records > self.messages)
+    }
+
     /// All tombstones of the block.
     pub fn tombstones(&mut self, disk: &mut Disk) -> Result<Vec<Stamp>, StoreError> {
         let mut found = Vec::new();
-        if !self.may_have_tombstones {
+        if self.tombstones == Some(0) {
             return Ok(found);
         }
         self.body.scan(disk, |_, header| {
@@ -358,7 +380,14 @@ impl MessageBlock {
                 found.push((header.seq, header.time_ns));
             }
         })?;
+        self.tombstones = Some(found.len() as u64);
         Ok(found)
+    }
+
+    /// The most that a rewrite keeps: its messages and tombstones, bytes.
+    pub fn kept_len(&mut self, disk: &mut Disk) -> u64 {
+        let count = self.tombstones.or_else(|| Some(self.tombstones(disk).ok()?.len() as u64));
+        count.map_or(self.len(), |count| self.len().min(self.bytes + count * EMPTY_LEN as u64))
     }
 
     /// Counts message `seq` of `len` bytes as removed.
@@ -463,7 +492,7 @@ impl MessageBlock {
                 newest = (record.seq, record.time_ns);
             }
         }
-        self.may_have_tombstones |= !more.is_empty();
+        self.tombstones = self.tombstones.filter(|count| *count == 0 && more.is_empty());
         for (seq, time_ns) in more {
             append_tombstone(&mut kept, &self.hash, *seq, *time_ns)
                 .map_err(|_| StoreError::TooLarge)?;
@@ -474,6 +503,7 @@ impl MessageBlock {
         }
         self.forget(disk);
         self.replace(disk, kept, packed)?;
+        (self.sweep_at, self.is_erased) = (None, false);
         if last.is_none() && self.messages > 0 {
             self.end_at(newest);
         }

@@ -13,6 +13,7 @@
 //! | [`queries`] | counts messages and reports states |
 //! | [`stream_store`] | implements [`crate::store::stream::StreamStore`] |
 //! | [`maintain`] | writes the index, compacts blocks, frees memory |
+//! | [`sweep`] | takes purged, expired and erased messages out of the files |
 //! | [`message_block`] | a block: its counts, its records |
 //! | [`body`], [`places`], [`disk`] | a block's bytes, where its records are, its file |
 //! | [`window`], [`pieces`] | the buffer for reads; the chunks of a compressed block |
@@ -22,7 +23,7 @@
 //!
 //! The store has no background tasks. Its owner, the stream, calls `flush` after a batch and before
 //! it acks, [`FileStore::begin_sync`] to make a batch durable, `expire` at the time that the last
-//! call returned, and [`FileStore::maintain`] periodically.
+//! call returned, [`FileStore::maintain`] periodically, and [`FileStore::sweep`] when that is due.
 //!
 //! **Durability.** A message, removal or purge is durable once a sync that began after it has
 //! ended. A crash before that may lose it, but never what was durable before. When a write fails,
@@ -66,6 +67,9 @@ mod purge;
 mod queries;
 mod remove;
 mod stream_store;
+mod sweep;
+#[cfg(test)]
+mod sweep_tests;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -78,6 +82,7 @@ pub use open::{OpenError, Opened, Options};
 use super::crypt::AssetKey;
 use super::state::Totals;
 use super::subjects::Subjects;
+use crate::base::Mono;
 use crate::ds::expiries::Expiries;
 use crate::model::StreamConfig;
 use crate::model::Time;
@@ -140,6 +145,10 @@ pub struct FileStore {
     spent: bool,
     /// Bytes of the records that were removed or skipped since [`FileStore::check_dead_space`].
     removed_bytes: u64,
+    /// See [`FileStore::sweep_at`].
+    sweep_at: Option<Mono>,
+    /// Whether the directory has [`super::layout::UNSWEPT`].
+    is_marked_unswept: bool,
     /// See [`crate::store::stream::StreamStore::defer_flush`].
     is_flush_deferred: bool,
     /// Whether the state differs from the index.

@@ -261,6 +261,8 @@ impl FileStore {
             leaves_spent: false,
             spent: false,
             removed_bytes: 0,
+            sweep_at: None,
+            is_marked_unswept: false,
             is_flush_deferred: false,
             dirty: true,
             dir_unsynced: true,
@@ -276,6 +278,7 @@ impl FileStore {
         };
         // A sound index was written after everything was durable.
         store.take_blocks(blocks, index != IndexUse::Sound)?;
+        store.resume_sweeps(now_ns);
         store.recover_derived(now_ns)?;
         if let Some(last_seq) = store.unfinished_batch() {
             store.truncate(last_seq, now_ns)?;
@@ -507,6 +510,8 @@ impl FileStore {
             // Messages excluded by the old limits may fit into the new ones, so they need a
             // tombstone.
             self.evicted |= self.aged;
+            // Nor would the next start look for their records.
+            self.mark_unswept()?;
             self.persist_evictions()?;
             self.flush_last()?;
         }

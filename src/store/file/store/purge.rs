@@ -42,6 +42,7 @@ impl FileStore {
         let block = emptied.map_or_else(|| self.replace_folder(last_seq), Ok)?;
         (self.indexed, self.dir_unsynced) = (false, false);
         self.totals.last_seq = last_seq;
+        self.sweep_at = self.sweep_at.filter(|_| self.is_marked_unswept);
         self.durable = Arc::new(AtomicU64::new(last_seq));
         (self.totals.first_seq, self.totals.first_ns) = (last_seq + 1, 0);
         long_step::run_if(self.blocks.len() > 1, || {
@@ -145,6 +146,11 @@ impl FileStore {
         Ok(())
     }
 
+    /// Removes the messages before `seq`, or all if that is 0. Returns their number.
+    pub(super) fn purge_before(&mut self, seq: u64) -> Result<u64, StoreError> {
+        if seq == 0 || seq > self.totals.last_seq { self.clear(seq) } else { self.compact_to(seq) }
+    }
+
     /// Removes the messages before `seq`, which must not be after the last one. Returns their
     /// number.
     pub(super) fn compact_to(&mut self, seq: u64) -> Result<u64, StoreError> {
@@ -211,10 +217,20 @@ impl FileStore {
         let gone = self.forget_messages(at, seq)?;
         let Some(block) = self.blocks.get(at) else { return Ok(()) };
         let large = block.len() > COMPACT_LEN && block.bytes.saturating_mul(2) < block.len();
-        if large && block.messages > 0 {
+        let index = block.index;
+        if large && block.messages > 0 && self.has_room_to_rewrite(at) {
             return self.rewrite_block(at);
         }
-        self.persist_removal(block.index, gone)
+        self.persist_removal(index, gone)
+    }
+
+    /// Whether the disk has room for a copy of what remains of a block.
+    pub(super) fn has_room_to_rewrite(&mut self, at: usize) -> bool {
+        let Some(block) = self.blocks.get_mut(at) else { return false };
+        self.disk.env.space().has_room_for(block.len()) || {
+            let len = block.kept_len(&mut self.disk);
+            len == 0 || self.disk.env.space().has_room_for(len)
+        }
     }
 
     /// Rewrites a block's file with its remaining content.

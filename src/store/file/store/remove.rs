@@ -1,10 +1,11 @@
 //! Removes single messages and whole blocks.
 
-use super::super::record::EVICTED_NS;
+use super::super::record::{EMPTY_LEN, EVICTED_NS};
 use super::FileStore;
 use super::disk::Disk;
 use super::find::{behind, known};
 use super::message_block::{MessageBlock, Stamp};
+use super::sweep::{LATER, SOON};
 use crate::base::limits::DEAD_BYTES_MIN;
 use crate::ds::seq_set::SeqSet;
 use crate::store::message;
@@ -14,6 +15,11 @@ use std::sync::atomic::Ordering;
 /// If all messages of the last block are gone and it has at least this many bytes, a new block
 /// begins, so that it can be removed.
 const SPENT_LEN: u64 = 64 * 1024;
+
+/// On a disk that is short of room, a stream looks for dead space each time it has removed this much.
+const TIGHT_STEP: u64 = 256 * 1024;
+/// On such a disk, a purge rewrites a block rather than write more than this many bytes of tombstones.
+const TIGHT_TOMBSTONES: u64 = 16 * 1024;
 
 /// Why a message is removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,9 +85,14 @@ impl FileStore {
             RemovalReason::Age => {
                 self.persist_evictions()?;
                 self.aged = true;
+                self.plan_sweep(at, LATER);
             }
             RemovalReason::Asked | RemovalReason::Replaced => {
                 self.persist_evictions()?;
+                if self.writes_delete_markers() && why == RemovalReason::Asked {
+                    // This is how messages expire in such a stream.
+                    self.promise_sweep(at, LATER)?;
+                }
                 self.add_tombstone((seq, gone.time_ns))?;
             }
         }
@@ -141,6 +152,8 @@ impl FileStore {
         self.removed_bytes += len;
         if self.removed_bytes > DEAD_BYTES_MIN.max(self.totals.bytes) {
             self.check_dead_space();
+        } else if self.removed_bytes % TIGHT_STEP < len {
+            self.check_tight_space();
         }
     }
 
@@ -150,6 +163,7 @@ impl FileStore {
         let used: u64 = self.blocks.iter().map(|block| block.len()).sum();
         self.spent |= used > 2 * self.totals.bytes + DEAD_BYTES_MIN;
         self.removed_bytes = 0;
+        self.check_tight_space();
     }
 
     /// Updates the state of the subject in `self.subject` after message `seq` was removed from
@@ -244,18 +258,22 @@ impl FileStore {
     }
 
     /// Persists the removal of `gone` from a block: deletes the block if possible, and writes
-    /// tombstones otherwise.
+    /// tombstones otherwise, unless the disk is short of room for them.
     pub(super) fn persist_removal(
         &mut self,
         index: u32,
         gone: Vec<Stamp>,
     ) -> Result<(), StoreError> {
-        let spent = self.blocks.iter().position(|b| b.index == index && b.messages == 0);
-        if let Some(at) = spent
-            && self.remove_spent(at)?
-        {
+        let Some(at) = self.blocks.iter().position(|b| b.index == index) else { return Ok(()) };
+        if self.blocks[at].messages == 0 && self.remove_spent(at)? || gone.is_empty() {
             return Ok(());
         }
+        let are_many = (gone.len() * EMPTY_LEN) as u64 > TIGHT_TOMBSTONES;
+        if are_many && self.disk.env.space().is_tight() && self.has_room_to_rewrite(at) {
+            self.sync_now()?;
+            return self.rewrite_block(at);
+        }
+        self.promise_sweep(at, LATER)?;
         gone.into_iter().try_for_each(|stamp| self.add_tombstone(stamp))
     }
 
@@ -351,15 +369,22 @@ impl FileStore {
         Ok(needed)
     }
 
-    /// Removes a message and overwrites its bytes.
+    /// Removes a message and overwrites its bytes, or has them swept soon.
     pub(super) fn erase_one(&mut self, seq: u64) -> Result<bool, StoreError> {
         let at = self.block_of(seq);
-        if !self.blocks.get(at).is_some_and(|block| block.holds(seq)) {
+        let Some(block) = self.blocks.get_mut(at) else { return Ok(false) };
+        if !block.holds(seq) {
+            // A crash may have come between the removal and the overwriting.
+            if block.may_have_removed() && block.has_record(&mut self.disk, seq)? {
+                self.promise_sweep(at, SOON)?;
+            }
             return Ok(false);
         }
-        // Like upstream, do not overwrite encrypted files.
-        let wipe = self.disk.keys.is_none();
-        if wipe {
+        // Overwriting takes a copy of the file. Like upstream, do not overwrite encrypted ones.
+        let wipe = self.disk.keys.is_none() && self.disk.env.space().has_room_for(block.len());
+        if !wipe {
+            self.promise_sweep(at, SOON)?;
+        } else {
             self.drop_index()?;
             self.keep_sources(at)?;
             self.flush_last()?;

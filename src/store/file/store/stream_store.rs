@@ -3,6 +3,7 @@
 use super::super::record::message_len;
 use super::FileStore;
 use super::remove::RemovalReason;
+use super::sweep::SOON;
 use crate::model::{SimpleState, StorageType, StreamConfig, StreamState};
 use crate::store::lookahead::Lookahead;
 use crate::store::schedules::Schedules;
@@ -240,17 +241,20 @@ impl StreamStore for FileStore {
                         Ok(store.purge_blocks(keep)? + store.purge_matching(filter, 0, keep)?)
                     });
                 }
-                _ => return self.compact(seq),
+                _ => return self.writing(|store| store.purge_before(seq)),
             }
         }
         self.writing(|store| store.purge_matching(filter, seq, keep))
     }
 
     fn compact(&mut self, seq: u64) -> Result<u64, StoreError> {
-        self.writing(|store| match seq {
-            0 => store.clear(0),
-            seq if seq > store.totals.last_seq => store.clear(seq),
-            seq => store.compact_to(seq),
+        self.writing(|store| {
+            let removed = store.purge_before(seq)?;
+            // A replica that catches up does not learn which of them were erased.
+            if removed > 0 && store.blocks.front().is_some_and(|block| block.sweep_at.is_some()) {
+                store.promise_sweep(0, SOON)?;
+            }
+            Ok(removed)
         })
     }
 
@@ -271,8 +275,14 @@ impl StreamStore for FileStore {
         self.writing(|store| {
             for block in deleted {
                 let Some((first, last)) = block.bounds() else { continue };
-                let remove =
-                    |store: &mut Self, seq| store.remove_one(seq, RemovalReason::Asked).map(drop);
+                let remove = |store: &mut Self, seq| {
+                    let at = store.block_of(seq);
+                    // The other replica may have erased it.
+                    if store.blocks.get(at).is_some_and(|block| block.holds(seq)) {
+                        store.promise_sweep(at, SOON)?;
+                    }
+                    store.remove_one(seq, RemovalReason::Asked).map(drop)
+                };
                 if !matches!(block, DeleteBlock::Run { .. }) {
                     block.iter().try_for_each(|seq| remove(store, seq))?;
                     continue;

@@ -1,0 +1,101 @@
+//! Purged, expired and erased messages leave the blocks of every replica in time.
+
+use super::{Cluster, MILLI, leader, start, with_cluster};
+use nats_server::base::sim::Death;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const PROMISED: Duration = Duration::from_secs(180);
+
+/// The servers whose blocks have this text.
+fn holders(cluster: &Cluster, text: &str) -> usize {
+    let has = |at: &usize| {
+        cluster.servers[*at].0.host().disk().files().iter().any(|(path, content)| {
+            path.starts_with("/data/jetstream/$G/streams/S/msgs")
+                && memchr::memmem::find(content, text.as_bytes()).is_some()
+        })
+    };
+    (0..3).filter(has).count()
+}
+
+async fn create(cluster: &Cluster, mut config: Value) -> usize {
+    (config["name"], config["subjects"]) = (json!("S"), json!(["s.*"]));
+    config["num_replicas"] = json!(3);
+    leader(&cluster.ask("$JS.API.STREAM.CREATE.S", config).await)
+}
+
+fn request(subject: &str, body: &Value) -> String {
+    format!("PUB $JS.API.STREAM.{subject}.S r {}\r\n{body}\r\n", body.to_string().len())
+}
+
+const SECRET: &str = "PUB s.secret 6\r\nhidden\r\n";
+const OTHER: &str = "PUB s.other 5\r\nstays\r\n";
+
+#[test]
+fn purged_messages_leave_a_block_that_stays() {
+    let purges = [json!({"filter": "s.secret"}), json!({"keep": 9}), json!({"seq": 2})];
+    for (purge, is_killed) in purges.into_iter().zip([true, false, true]) {
+        with_cluster(async move |cluster| {
+            create(cluster, json!({})).await;
+            cluster.send(&(SECRET.to_owned() + &OTHER.repeat(9))).await;
+            assert_eq!(holders(cluster, "hidden"), 3);
+            let end = cluster.world.now() + PROMISED;
+            cluster.send(&request("PURGE", &purge)).await;
+            if is_killed {
+                cluster.restart(1).await;
+            } else {
+                cluster.restart_cleanly(1).await;
+            }
+            cluster.world.sleep(end - cluster.world.now()).await;
+            assert_eq!((holders(cluster, "hidden"), holders(cluster, "stays")), (0, 3));
+            cluster.restart(1).await;
+            assert_eq!(cluster.stream(1).state().messages, 9);
+        });
+    }
+}
+
+#[test]
+fn expired_messages_leave_the_last_block() {
+    let second = 1_000_000_000;
+    let with_ttl = "HPUB s.secret 25 31\r\nNATS/1.0\r\nNats-TTL: 5\r\n\r\nhidden\r\n";
+    for (config, message) in [
+        (json!({"max_age": 5_i64 * second}), SECRET),
+        (json!({"max_age": 5_i64 * second, "subject_delete_marker_ttl": second}), SECRET),
+        (json!({"allow_msg_ttl": true}), with_ttl),
+    ] {
+        with_cluster(async move |cluster| {
+            let away = (create(cluster, config).await + 1) % 3;
+            cluster.send(&format!("CONNECT {{\"headers\":true}}\r\n{message}{OTHER}")).await;
+            assert_eq!(holders(cluster, "hidden"), 3);
+            // For this server they expire while it is down.
+            cluster.servers[away].0.die(Death::Kill);
+            cluster.world.sleep(20_000 * MILLI).await;
+            cluster.servers[away] = start(cluster.servers[away].0.host().start()).await;
+            cluster.world.sleep(PROMISED - 20_000 * MILLI).await;
+            assert_eq!(holders(cluster, "hidden"), 0);
+        });
+    }
+}
+
+#[test]
+fn a_replica_that_has_missed_an_erasure_makes_up_for_it() {
+    for seq in [1, 2] {
+        with_cluster(async move |cluster| {
+            create(cluster, json!({})).await;
+            cluster.send(&[&OTHER.repeat(seq - 1), SECRET, OTHER].concat()).await;
+            cluster.servers[2].0.die(Death::Kill);
+            cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+            cluster.send(&request("MSG.DELETE", &json!({"seq": seq}))).await;
+            assert_eq!(holders(cluster, "hidden"), 1);
+            // The logs then have only snapshots.
+            for at in 0..2 {
+                let (process, server) = cluster.servers[at].clone();
+                super::within(&process, async move { server.shutdown().await }).await;
+                process.die(Death::Kill);
+                cluster.servers[at] = start(process.host().start()).await;
+            }
+            cluster.restart(2).await;
+            assert_eq!((holders(cluster, "hidden"), holders(cluster, "stays")), (0, 3));
+        });
+    }
+}
