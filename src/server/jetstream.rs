@@ -1,7 +1,7 @@
 //! Starts and stops JetStream: at startup, at shutdown and on reload.
 
 use super::Server;
-use super::room::{cache_room, promisable_memory, with_room};
+use super::room::{budget_memory, cache_room, promisable_memory, reclaim_while_tight, with_room};
 use super::store_dir::{self, StoreDirError};
 use crate::base::container::go_memory_limit;
 use crate::base::fs::{FilePool, is_no_room};
@@ -143,6 +143,7 @@ impl Server {
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             context.max_payload.store(max_payload, Ordering::Relaxed);
         }
+        budget_memory(&context, &options.jetstream);
         let jetstream = Arc::new(JetStream::new(context.clone()));
         self.join_cluster(&jetstream, options).await?;
         if let Some(refusal) = self.adjust_accounts(&jetstream, options).await {
@@ -154,6 +155,7 @@ impl Server {
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
         tasks.spawn_abortable(self.clone().release_idle_cache());
         tasks.spawn_abortable(self.clone().watch_space(context.clone()));
+        tasks.spawn_abortable(reclaim_while_tight(jetstream.clone()));
         if let Some(pool) = ctx.hub.env.file_pool() {
             // Recovery has opened every stream.
             pool.close_all();
@@ -355,6 +357,7 @@ impl Server {
             max_store: or(options.jetstream.max_store, before.max_store),
             ..options.jetstream.clone()
         }));
+        budget_memory(ctx, &options.jetstream);
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             ctx.max_payload.store(max_payload, Ordering::Relaxed);
         }

@@ -4,10 +4,13 @@
 mod backlogs;
 mod failover;
 mod full_disks;
+mod memory;
 mod mqtt;
 mod power_cuts;
 mod quiet;
+mod removed_data;
 mod restores;
+mod waits;
 
 use nats_server::Server;
 use nats_server::base::sim::{Death, Delay, Process, Settings, World};

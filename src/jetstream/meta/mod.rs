@@ -8,13 +8,17 @@
 //! | `leader.rs` | proposing changes, with the decisions of `plan` |
 //! | `assignments.rs` | upstream's servers have their own consumers assigned and deleted |
 //! | `results.rs` | reports of assignments that a server failed to run |
+//! | `memory.rs` | holding back streams whose replica is short of memory |
+//! | `waits.rs` | telling operators for which servers a group waits |
 //! | `extension.rs` | a leaf node's part in the meta group of its hub |
 
 mod assignments;
 mod extension;
 mod leader;
+mod memory;
 mod owner;
 mod results;
+mod waits;
 
 pub use extension::HubLink;
 
@@ -34,7 +38,8 @@ use crate::jetstream::group::{Beats, Group, GroupSetup, Node, Owner};
 use crate::jetstream::plan::peers::Peer;
 use crate::model::StorageType;
 use crate::raft::log::LogError;
-use crate::raft::wire::{Extension, PeerState};
+use crate::raft::wire::{Extension, PeerId, PeerState};
+use arc_swap::ArcSwap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -80,6 +85,8 @@ pub struct Cluster {
     /// Threads for what other servers report about streams and consumers, which may be thousands.
     reports: ThreadShare,
     failed_creations: Mutex<results::FailedCreations>,
+    /// The names of the members, as they were saved last.
+    names: ArcSwap<Vec<String>>,
     endpoint: Arc<Endpoint>,
 }
 
@@ -98,6 +105,7 @@ impl Cluster {
             deciding: Mutex::new(Rank::Deciding, ()),
             reports: ThreadShare::new(&ctx.tasks, REPORT_THREADS_MAX),
             failed_creations: Mutex::new(Rank::Leaf, results::FailedCreations::new()),
+            names: ArcSwap::default(),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
         })
     }
@@ -124,6 +132,7 @@ impl Cluster {
         self.node.open_logs()?;
         let group = Group::start(&self.node, setup, owner)?;
         self.observe_hub(&group);
+        self.load_names();
         let status = group.status();
         let replayed = group.last_change();
         self.node.meta.lock().begin(replayed, status.is_doubtful);
@@ -142,6 +151,7 @@ impl Cluster {
             CONSUMER_RECONCILE,
             CONSUMER_CREATE,
             CONSUMER_DELETE,
+            memory::OVERDRAWN,
         ] {
             self.node.subscribe(&self.endpoint, subject, subject);
         }
@@ -159,7 +169,13 @@ impl Cluster {
             self.ctx.tasks.spawn_abortable(shared.clone().run());
         }
         self.ctx.tasks.spawn_abortable(Beats::run(self.node.clone()));
-        tokio::join!(self.assets.clone().run(), self.run_upkeep(), self.time_out_confirmation());
+        tokio::join!(
+            self.assets.clone().run(),
+            self.run_upkeep(),
+            self.time_out_confirmation(),
+            self.report_lack_of_memory(),
+            self.report_waits()
+        );
     }
 
     async fn time_out_confirmation(&self) {
@@ -238,6 +254,10 @@ impl Service for Cluster {
                     }
                 }
                 SHUTDOWN | LAME_DUCK => self.node.update_peers(|peers| peers.left(arrival.payload)),
+                memory::OVERDRAWN => {
+                    let (cluster, peer) = (self.clone(), PeerId::decode(arrival.payload));
+                    self.reports.spawn(move || peer.into_iter().for_each(|it| cluster.spare(it)));
+                }
                 USAGE => self.assets.take_usage(arrival),
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),
                 STREAM_RECONCILE | CONSUMER_RECONCILE if self.node.is_meta_leader() => {
