@@ -3,7 +3,7 @@
 use crate::base::Env;
 use crate::base::fs::{DirLock, Sharing, reason};
 use crate::logging::Logger;
-use crate::store::file::layout::STREAMS;
+use crate::store::file::layout::{self, STREAMS};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -64,8 +64,11 @@ pub(super) async fn claim(env: &Env, log: &Logger, dir: &Path) -> Result<DirLock
     create(env, dir)?;
     let lock = lock(env, log, dir).await?;
     let (fs, probe) = (env.fs(), dir.join(PROBE));
-    let tried = fs.write(&probe, b"", 0).and_then(|()| fs.remove_file(&probe));
-    tried.map(|()| lock).map_err(|_| StoreDirError::ReadOnly)
+    match fs.write(&probe, b"", 0).and_then(|()| fs.remove_file(&probe)).map_err(|e| e.kind()) {
+        // A full disk still serves reads, and deletions make room on it.
+        Ok(()) | Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => Ok(lock),
+        Err(_) => Err(StoreDirError::ReadOnly),
+    }
 }
 
 fn create(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
@@ -83,19 +86,24 @@ fn create(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
     }
 }
 
-/// Locks the directory itself. A lock file would be one more entry among the accounts.
 async fn lock(env: &Env, log: &Logger, dir: &Path) -> Result<DirLock, StoreDirError> {
+    let warn = |e: &io::Error, against: &str| {
+        log.warn(format_args!(
+            "Storage directory {} cannot be locked{against} ({}); make sure that no other server \
+             uses it",
+            dir.display(),
+            reason(e)
+        ));
+    };
     for _ in 0..LOCK_TRIES.0 {
         match env.fs().lock_dir(dir, Sharing::Exclusive) {
-            Ok(lock) => return Ok(lock),
+            Ok(lock) => {
+                lock.flaw().inspect(|e| warn(e, " against other machines"));
+                return Ok(lock);
+            }
             Err(e) if e.kind() == ErrorKind::WouldBlock => env.clock().sleep(LOCK_TRIES.1).await,
             Err(e) => {
-                log.warn(format_args!(
-                    "Storage directory {} cannot be locked ({}); make sure that no other server \
-                     uses it",
-                    dir.display(),
-                    reason(&e)
-                ));
+                warn(&e, "");
                 return Ok(DirLock::default());
             }
         }
@@ -112,7 +120,7 @@ pub(super) fn relocate(
 ) -> Result<Vec<(PathBuf, PathBuf)>, StoreDirError> {
     let fs = env.fs();
     let Some(parent) = dir.parent() else { return Ok(Vec::new()) };
-    if !fs.read_dir(dir)?.is_empty() {
+    if !fs.read_dir(dir)?.iter().all(|path| layout::is_hidden(path)) {
         return Ok(Vec::new());
     }
     let mut moved = Vec::new();
@@ -131,6 +139,9 @@ pub(super) fn relocate(
 pub(super) fn remove_empty_accounts(env: &Env, dir: &Path, stays: impl Fn(&str) -> bool) {
     let fs = env.fs();
     for account in fs.read_dir(dir).unwrap_or_default() {
+        if layout::is_hidden(&account) {
+            continue;
+        }
         if account.file_name().and_then(|name| name.to_str()).is_some_and(|name| !stays(name)) {
             // Both fail unless the folder is empty.
             let _ = fs.remove_dir(&account.join(STREAMS));

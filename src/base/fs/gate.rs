@@ -189,6 +189,7 @@ impl Fs for GatedFs {
         link(from: &Path, to: &Path) -> ();
         exchange(one: &Path, other: &Path) -> ();
         sync_tree(path: &Path) -> ();
+        sync_volumes(dirs: &[PathBuf]) -> ();
         remove_file(path: &Path) -> ();
         remove_dir(path: &Path) -> ();
         remove_dir_all(path: &Path) -> ();

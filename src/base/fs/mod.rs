@@ -3,6 +3,7 @@
 //! network threads calls it through [`crate::base::tasks::TaskScope::blocking`].
 
 mod crash;
+mod folders;
 mod gate;
 mod mem;
 mod os;
@@ -10,11 +11,13 @@ mod pipes;
 mod pool;
 
 pub use crash::{CrashFs, Fault};
+pub use folders::DirLock;
+pub(crate) use folders::SCRATCH;
 pub use gate::{
     Gate, GateStats, GatedFs, OPERATIONS_DEFAULT, OPERATIONS_MAX, OPERATIONS_MIN, Pass,
 };
 pub use mem::MemFs;
-pub use os::{DirLock, OsFs};
+pub use os::OsFs;
 pub use pipes::PipesKept;
 pub use pool::FilePool;
 
@@ -132,14 +135,19 @@ pub trait Fs: Send + Sync {
     fn sync_tree(&self, path: &Path) -> io::Result<()> {
         sync_each(self, path)
     }
+    /// Makes all of the file systems that hold these directories durable, with one sync for each
+    /// file system. Skips missing directories. Not every file system can.
+    fn sync_volumes(&self, _dirs: &[PathBuf]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Free bytes on the file system that holds the path, if known.
     fn available(&self, _path: &Path) -> Option<u64> {
         None
     }
 
-    /// Locks a directory against other processes, until the lock is dropped or the process ends.
-    /// Writes nothing. Fails with [`io::ErrorKind::WouldBlock`] if another one holds the lock. A
-    /// file system in memory is not shared with other processes.
+    /// Locks a store's directory against other processes, until the lock is dropped or the process
+    /// ends. An exclusive lock leaves an empty file in it. Fails with [`io::ErrorKind::WouldBlock`]
+    /// if another process holds the lock. A file system in memory is not shared with others.
     fn lock_dir(&self, _path: &Path, _sharing: Sharing) -> io::Result<DirLock> {
         Ok(DirLock::default())
     }

@@ -1,10 +1,10 @@
 //! The machine's file system.
 
-use super::{File, Fs, Metadata, OpenMode, Sharing};
+use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing, folders};
 use crate::base::sorted::Sort as _;
 use crate::base::{host, long_step};
 use std::io::{self, IoSlice, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,19 +17,6 @@ const SYNC_THREADS_MAX: usize = 32;
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsFs;
-
-/// The lock of a directory; see [`Fs::lock_dir`].
-#[derive(Debug, Default)]
-pub struct DirLock(Option<std::fs::File>);
-
-impl Drop for DirLock {
-    fn drop(&mut self) {
-        // Closing does not unlock while a child process still has a copy of the descriptor.
-        if let Some(dir) = &self.0 {
-            let _ = dir.unlock();
-        }
-    }
-}
 
 #[derive(Debug)]
 struct OsFile {
@@ -190,7 +177,7 @@ impl Fs for OsFs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)
+        folders::rename(from, to)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -222,7 +209,7 @@ impl Fs for OsFs {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_dir_all(path)
+        folders::remove(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -259,13 +246,24 @@ impl Fs for OsFs {
         })
     }
 
-    fn lock_dir(&self, path: &Path, sharing: Sharing) -> io::Result<DirLock> {
-        let dir = std::fs::File::open(path)?;
-        match sharing {
-            Sharing::Exclusive => dir.try_lock()?,
-            Sharing::Shared => dir.try_lock_shared()?,
+    fn sync_volumes(&self, dirs: &[PathBuf]) -> io::Result<()> {
+        let mut synced = Vec::new();
+        for dir in dirs {
+            match std::fs::metadata(dir).map(|found| found.dev()) {
+                Ok(device) if synced.contains(&device) => {}
+                Ok(device) => {
+                    long_step::run(|| host::sync_file_system(dir))?;
+                    synced.push(device);
+                }
+                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+                Err(e) => return Err(e),
+            }
         }
-        Ok(DirLock(Some(dir)))
+        Ok(())
+    }
+
+    fn lock_dir(&self, path: &Path, sharing: Sharing) -> io::Result<DirLock> {
+        folders::lock(path, sharing)
     }
 
     fn available(&self, path: &Path) -> Option<u64> {

@@ -252,6 +252,10 @@ impl Fs for FilePool {
         self.0.fs.available(path)
     }
 
+    fn sync_volumes(&self, dirs: &[PathBuf]) -> io::Result<()> {
+        self.0.fs.sync_volumes(dirs)
+    }
+
     retried! {
         metadata(path: &Path) -> Metadata;
         read_dir(path: &Path) -> Vec<PathBuf>;

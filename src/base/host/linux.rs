@@ -43,15 +43,21 @@ pub fn sync(file: &File, how: fn(&File) -> io::Result<()>) -> io::Result<()> {
 
 /// Makes all of the file system that holds the path durable.
 pub fn sync_file_system(path: &Path) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(File::open(path)?)?)
+    const FUSE: rustix::fs::FsWord = 0x6573_5546;
+    let file = File::open(path)?;
+    // The call succeeds without reaching the program that has the files.
+    if rustix::fs::fstatfs(&file)?.f_type == FUSE {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    Ok(rustix::fs::syncfs(file)?)
 }
 
 /// Swaps two names in one step.
 pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     use rustix::fs::{CWD, RenameFlags, renameat_with};
     renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(|errno| match errno {
-        // The file system does not know the flag.
-        rustix::io::Errno::INVAL => io::ErrorKind::Unsupported.into(),
+        // The file system does not know the flag, or a folder is in a lower layer of an overlay.
+        rustix::io::Errno::INVAL | rustix::io::Errno::XDEV => io::ErrorKind::Unsupported.into(),
         errno => errno.into(),
     })
 }

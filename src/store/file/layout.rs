@@ -1,6 +1,7 @@
 //! The names of files and folders in a store directory.
 //!
 //! ```text
+//! <store>/jetstream/.snap-staging/lock          the lock; see `base::fs`
 //! <store>/jetstream/<account>/streams/<stream>/
 //!     meta.inf meta.sum [meta.key]              configuration, its hash, the stream's key
 //!     msgs/<N>.blk [<N>.key]                    blocks of messages and their keys, N from 1
@@ -16,6 +17,7 @@
 //! ```
 
 use super::hash::KeyedHash;
+use crate::base::fs::SCRATCH;
 use std::path::{Path, PathBuf};
 
 /// Folder of an account's streams.
@@ -108,6 +110,11 @@ pub fn is_set_aside(path: &Path) -> bool {
         .is_some_and(|(block, _)| block_index(Path::new(block)).is_some())
 }
 
+/// Whether a name begins with a dot, which marks what is neither an account nor a stream.
+pub(crate) fn is_hidden(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
 /// The sibling staging folder `.<stream>.<what>` for an operation on a stream. Uses a hash of the
 /// stream's name if the result would be too long for a file name.
 pub fn beside(dir: &Path, what: &str) -> PathBuf {
@@ -140,7 +147,7 @@ pub fn is_asset_name(name: &str) -> bool {
 /// Whether an account of this name has a folder to itself inside the store. A name with slashes
 /// makes nested folders, which must not be those that the server keeps in an account's folder.
 pub fn is_account_name(name: &str) -> bool {
-    let is_folder = |part: &str| !["", ".", ".."].contains(&part) && !part.contains('\0');
+    let is_folder = |part: &str| !["", ".", "..", SCRATCH].contains(&part) && !part.contains('\0');
     name.split('/').all(is_folder)
         && !name.split('/').skip(1).any(|part| IN_ACCOUNT.contains(&part))
 }

@@ -59,6 +59,6 @@ async fn beside_unfinished_restores(cx: Cx) {
     js.create("S", json!({})).await;
     js.publish("S", "", "").await;
     assert_eq!(server.json("/healthz").await["status"], "ok");
-    fs::create_dir(cx.dir().join("js/jetstream/.snap-staging")).expect("a folder");
+    fs::create_dir_all(cx.dir().join("js/jetstream/.snap-staging")).expect("a folder");
     assert_eq!(server.json("/healthz").await["status"], "ok");
 }
