@@ -146,7 +146,7 @@ impl JetStreamOptions {
     }
 
     /// Time from a write to its sync, for files that acknowledgements rest on: Raft logs, and streams
-    /// without one.
+    /// and consumers without one.
     pub fn ack_sync_delay(&self) -> Duration {
         if self.has_sync_interval { self.sync_interval } else { Duration::from_secs(1) }
     }

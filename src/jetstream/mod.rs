@@ -41,7 +41,7 @@ use crate::base::sorted::SortedMap;
 use crate::broker::Account;
 use crate::config::accounts::AccountJetStream;
 use crate::raft::log::LogError;
-use crate::store::file::layout;
+use crate::store::file::{layout, spelling};
 use api::DisabledAccount;
 use api::cluster::ClusterApi;
 use assets::accounts::EnabledAccounts;
@@ -121,6 +121,9 @@ impl JetStream {
             return Err(errors::stream_general_error(text));
         }
         let before = self.account(name).map(|account| account.limits.load_full());
+        if before.is_none() && self.accounts.shares_folder(name) {
+            return Err(errors::stream_general_error(spelling::refusal("account", name)));
+        }
         let options = self.ctx.options.load();
         let capacities = self.ctx.reservations.capacities(&options);
         let fits = |room: Capacity, of: fn(&AccountJetStream) -> i64| {

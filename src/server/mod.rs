@@ -24,6 +24,8 @@
 mod accounts;
 pub mod cli;
 mod clustering;
+#[cfg(test)]
+mod disk_tests;
 mod ending;
 mod files;
 mod gateways;

@@ -14,7 +14,7 @@ use std::time::Duration;
 const CONFIG: &str = "/server.conf";
 
 /// Starts a server with this configuration, which logs to `target`.
-async fn start(env: &Env, config: &str, target: Target) -> Server {
+pub(super) async fn start(env: &Env, config: &str, target: Target) -> Server {
     write(env, config);
     let args = ["-c".to_owned(), CONFIG.to_owned()];
     let options = match crate::config::parse_args(env, &args) {
@@ -62,13 +62,13 @@ async fn settle(env: &Env) {
     env.clock().sleep(Duration::from_millis(1)).await;
 }
 
-async fn connect(env: &Env, server: &Server) -> Stream {
+pub(super) async fn connect(env: &Env, server: &Server) -> Stream {
     let port = server.client_addr().unwrap().port();
     env.net().connect("127.0.0.1", port).await.unwrap()
 }
 
 /// Reads up to a text, or to the end.
-async fn read_to(stream: &Stream, end: &str) -> String {
+pub(super) async fn read_to(stream: &Stream, end: &str) -> String {
     let mut seen = Vec::new();
     let mut chunk = [0; 4096];
     while !seen.ends_with(end.as_bytes()) {

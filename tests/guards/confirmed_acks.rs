@@ -24,8 +24,8 @@ fn they_are_appended_and_survive_a_kill() {
 
         let folder = server.store().join("jetstream/$G/streams/S/obs/c");
         let state_file = || std::fs::read(folder.join("o.dat")).unwrap();
-        // The deliveries are written whole, and the journal begins on the next state.
         acks[..2].iter().for_each(|ack| _ = client.request(ack, "", "+ACK"));
+        eventually("the deliveries are folded", || (state_file().len() > PENDING).then_some(()));
         let before = state_file();
         acks[10..60].iter().for_each(|ack| _ = client.request(ack, "", "+ACK"));
         assert!(state_file() == before, "the state was written again");

@@ -93,27 +93,26 @@ fn a_damaged_state() {
         let cut = (0..len).map(|at| {
             let damaged = fs.kill();
             damaged.truncate(&state, at).unwrap();
-            (format!("cut at {at}"), damaged, true)
+            (format!("cut at {at}"), damaged)
         });
-        // In the clear a state has no checksum: another one may be read of it.
         let flipped = (0..len * 8).step_by(3).map(|bit| {
             let damaged = fs.kill();
             damaged.flip_bit(&state, bit).unwrap();
-            (format!("bit {bit}"), damaged, cipher.is_some())
+            (format!("bit {bit}"), damaged)
         });
         let zeros = {
             let damaged = fs.kill();
             damaged.write(&state, &vec![0; len as usize], 0).unwrap();
-            ("zeros".to_owned(), damaged, true)
+            ("zeros".to_owned(), damaged)
         };
         let mut refused = 0;
-        for (what, damaged, is_told) in cut.chain(flipped).chain([zeros]) {
+        for (what, damaged) in cut.chain(flipped).chain([zeros]) {
             let before = damaged.files();
             // It starts as a server does: the stream, then its consumers.
             let mut stream = kind.open(&damaged).unwrap_or_else(|e| panic!("{what}: {e}")).store;
             remove_deleted(&damaged, Path::new(STREAM)).unwrap();
             let opened = member.open(&damaged, "another");
-            assert!(!is_told || opened.is_err(), "{what} is not told");
+            assert!(opened.is_err(), "{what} is not told");
             refused += usize::from(opened.is_err());
             let of_it = |files: Vec<(std::path::PathBuf, Vec<u8>)>| -> Vec<_> {
                 files.into_iter().filter(|(path, _)| path.starts_with("/js/S/obs")).collect()

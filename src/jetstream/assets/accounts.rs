@@ -4,7 +4,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
 use crate::jetstream::context::Context;
 use crate::jetstream::stream::JsAccount;
-use crate::store::file::layout;
+use crate::store::file::{layout, spelling};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -37,6 +37,16 @@ impl EnabledAccounts {
         self.by_name.lock().values().cloned().collect()
     }
 
+    /// Whether the disk would give an account that has no JetStream yet the folder of another.
+    /// Blocks.
+    pub fn shares_folder(&self, name: &str) -> bool {
+        let others = || {
+            let system = self.ctx.system.iter().map(|system| system.name.clone());
+            self.by_name.lock().keys().cloned().chain(system).collect()
+        };
+        spelling::is_of_another_account(self.ctx.hub.env.fs(), &self.ctx.dir, name, &others)
+    }
+
     /// Removes an account and stops its streams. Blocks.
     pub fn stop(&self, name: &str) {
         let running = self.by_name.lock().remove(name);
@@ -59,6 +69,9 @@ impl EnabledAccounts {
         }
         let Some(account) = self.get(name) else {
             log.info(format_args!("Purge request for account {name} (hasAccount: false)"));
+            if self.shares_folder(name) {
+                return log.warn(format_args!("{}", spelling::refusal("account", name)));
+            }
             let removed = self.ctx.hub.env.fs().remove_dir_all(&self.ctx.dir.join(name));
             if let Err(e) = removed
                 && e.kind() != ErrorKind::NotFound

@@ -101,7 +101,7 @@ impl Assets {
 
     /// Saves an asset's identity in its folder and in that of its log, where they exist.
     /// `created` is the time in its `meta.inf`. Blocks.
-    pub(super) fn save_identity(&self, dir: &Path, identity: Identity, created: i64) {
+    pub(super) fn save_identity(&self, dir: Option<&Path>, identity: Identity, created: i64) {
         // Without its identity, an older folder would be taken for a predecessor's.
         let is_durable = self.ctx.options.load().sync_always || created < identity.created;
         let (group, shared) = (identity.group.clone(), self.node.shared_logs());
@@ -118,7 +118,7 @@ impl Assets {
             true => fs.replace(path, &content, MODE),
             false => fs.write(path, &content, MODE),
         };
-        for path in log.as_deref().into_iter().chain([dir]).map(|dir| dir.join(IDENTITY)) {
+        for path in log.as_deref().into_iter().chain(dir).map(|dir| dir.join(IDENTITY)) {
             if !fs.read(&path).is_ok_and(|saved| saved == content)
                 && let Err(e) = write(&path)
                 && e.kind() != ErrorKind::NotFound

@@ -9,11 +9,13 @@ use crate::jetstream::plan::offline::{self, Offline};
 use crate::jetstream::plan::stream_config;
 use crate::jetstream::stream::configure::{is_leftover, remove_folder};
 use crate::jetstream::stream::{JsAccount, Store, Stream};
-use crate::model::{ConsumerConfig, FileConsumerInfo, FileStreamInfo, StreamConfig, Time};
-use crate::store::file::{files, layout};
+use crate::model::{
+    ConsumerConfig, FileConsumerInfo, FileStreamInfo, StorageType, StreamConfig, Time,
+};
+use crate::store::file::{files, layout, spelling};
 use std::fmt::Display;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 /// Opens the streams that are on disk. Blocks.
@@ -81,14 +83,34 @@ pub fn delete_stream(js: &JsAccount, name: &str) -> Result<(), ApiError> {
 /// Whether a folder that no stream uses has a configuration that does not match its checksum. Blocks.
 pub(super) fn has_damaged_config(js: &JsAccount, name: &str) -> bool {
     let (fs, dir) = (js.ctx.hub.env.fs(), js.dir().join(name));
-    // A client's name may be a path, or differ from a folder's in a case that the disk ignores.
-    let is_named = |found: &PathBuf| found.file_name() == Some(name.as_ref());
-    is_named(&dir)
+    // A client's name may be a path.
+    dir.file_name() == Some(name.as_ref())
         && !js.uses_folder(name)
         && js.offline_stream(name).is_none()
         && files::meta(fs, &dir, name, name, js.ctx.keys(&js.account.name).as_deref())
             .is_ok_and(|meta| !meta.sum_matches)
-        && fs.read_dir(&js.dir()).is_ok_and(|found| found.iter().any(is_named))
+        && !is_folder_of_another(js, name)
+}
+
+/// Whether the disk gives the folder of another stream for this name. Blocks.
+pub(super) fn is_folder_of_another(js: &JsAccount, name: &str) -> bool {
+    let (fs, dir) = (js.ctx.hub.env.fs(), js.dir().join(name));
+    let is_own = || {
+        let keys = js.ctx.keys(&js.account.name);
+        files::meta(fs, &dir, name, name, keys.as_deref()).is_ok_and(|meta| meta.sum_matches)
+    };
+    let others = || {
+        let catalog = js.catalog();
+        let in_files = catalog.iter().filter(|other| other.storage == StorageType::File);
+        let with_folder = in_files.filter(|other| !catalog.is_pending(&other.name));
+        with_folder.map(|other| other.name.clone()).collect()
+    };
+    spelling::is_of_another(fs, &dir, &is_own, &others)
+}
+
+/// The error for a stream whose folder would be that of another.
+pub(super) fn folder_taken(name: &str) -> ApiError {
+    errors::stream_create(spelling::refusal("stream", name))
 }
 
 /// Creates a stream from a validated configuration. Blocks.
@@ -100,6 +122,9 @@ pub(super) fn create(
     config: StreamConfig,
     created: Time,
 ) -> Result<Arc<Stream>, ApiError> {
+    if config.storage == StorageType::File && is_folder_of_another(account, &config.name) {
+        return Err(folder_taken(&config.name));
+    }
     let failed = |e| creation_failed(account, &config.name, &e);
     if let Some(store) = Store::adopt(account, &config, created).map_err(failed)? {
         let stream = Stream::start(account, config, created, store);

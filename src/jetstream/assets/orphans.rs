@@ -17,7 +17,7 @@ use crate::jetstream::plan::table::{Change, Table};
 use crate::jetstream::stream::JsAccount;
 use crate::jetstream::stream::configure::remove_folder;
 use crate::model::StreamConfig;
-use crate::store::file::layout;
+use crate::store::file::{layout, spelling};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -150,7 +150,7 @@ impl Assets {
         }
     }
 
-    fn sweep_streams(&self, table: &Table, account: &Arc<JsAccount>) -> io::Result<()> {
+    fn sweep_streams(self: &Arc<Self>, table: &Table, account: &Arc<JsAccount>) -> io::Result<()> {
         let (fs, account_name) = (self.ctx.hub.env.fs(), &account.account.name);
         let marker = self.ctx.dir.join(account_name).join(ADOPT);
         let (adopts, mut is_done) = (fs.metadata(&marker).is_ok(), true);
@@ -160,6 +160,18 @@ impl Assets {
             // Folders that begin with a dot are being restored or deleted.
             let is_in_use = name.starts_with('.') || account.uses_folder(&name);
             if is_in_use || assigned.is_some_and(|one| one.stream.group.has(self.node.id)) {
+                continue;
+            }
+            let here =
+                table.of_account(account_name).filter(|it| it.stream.group.has(self.node.id));
+            let namesakes: Vec<_> =
+                here.filter(|it| spelling::are_alike(&it.stream.config.name, &name)).collect();
+            // Some disks list all names in lower case.
+            let is_of = |other: &str| {
+                spelling::is_misspelt(fs, &dir.with_file_name(other))
+                    && !open::is_folder_of_another(account, other)
+            };
+            if namesakes.iter().any(|other| is_of(&other.stream.config.name)) {
                 continue;
             }
             if adopts
@@ -179,6 +191,8 @@ impl Assets {
                     self.is_of_this_history(&saved) && !is_only_copy
                 });
                 self.discard(account_name, &dir, is_deleted)?;
+                // The folder may have been in their way.
+                namesakes.iter().for_each(|other| self.reconcile_with_consumers(account, other));
             }
         }
         if adopts && is_done {
@@ -243,8 +257,12 @@ impl Assets {
                         && !alone.any(|one| one.stream.identity().is_same(&saved.identity))
                 })
         };
+        // Some disks list all names in lower case.
+        let is_used = |name: &str| {
+            used.contains(name) || used.iter().any(|group| group.eq_ignore_ascii_case(name))
+        };
         logs.iter()
-            .filter(|name| !used.contains(name.as_str()))
+            .filter(|name| !is_used(name))
             .try_for_each(|name| self.discard_log(system, name, is_deleted(name)))
     }
 }

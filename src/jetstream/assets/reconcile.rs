@@ -6,7 +6,7 @@ use super::{Assets, open};
 use crate::base::json;
 use crate::jetstream::common::response;
 use crate::jetstream::common::subjects::{CONSUMER_RESULT, STREAM_RESULT};
-use crate::jetstream::consumer::{Consumer, StreamExt};
+use crate::jetstream::consumer::{Consumer, StreamExt, is_folder_of_another};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::Group;
 use crate::jetstream::plan::assignment::{
@@ -254,8 +254,17 @@ impl Assets {
             }
             return delete_if_there(account, name);
         }
-        self.drop_predecessor_files(account, assignment)?;
-        if let Some(offline) = Offline::assigned(assigned) {
+        let (is_in_files, offline) =
+            (assignment.config.storage == StorageType::File, Offline::assigned(assigned));
+        if account.stream(name).is_err() {
+            match open::is_folder_of_another(account, name) {
+                true if is_in_files || offline.is_some() => return Err(open::folder_taken(name)),
+                // A stream in memory needs no folder.
+                true => {}
+                false => self.drop_predecessor_files(account, assignment)?,
+            }
+        }
+        if let Some(offline) = offline {
             let (account_name, reason) = (&account.account.name, &offline.reason);
             self.ctx.hub.log.warn(format_args!(
                 "Detected unsupported stream '{account_name} > {name}': {reason}"
@@ -299,8 +308,8 @@ impl Assets {
             }
         }
         if let Ok(stream) = account.stream(name) {
-            let dir = account.dir().join(name);
-            self.save_identity(&dir, assignment.identity(), stream.created.unix_ns());
+            let (dir, created) = (stream.dir().filter(|_| is_in_files), stream.created.unix_ns());
+            self.save_identity(dir.as_deref(), assignment.identity(), created);
         }
         self.migrations.watch(&account.account.name, name, "");
         Ok(())
@@ -336,9 +345,6 @@ impl Assets {
         assignment: &StreamAssignment,
     ) -> Result<(), ApiError> {
         let (name, own) = (&assignment.config.name, assignment.identity());
-        if account.stream(name).is_ok() {
-            return Ok(());
-        }
         let dir = account.dir().join(name);
         let Some(saved) = self.saved_identity(&dir) else { return Ok(()) };
         // Upstream may have used the folder for the successor meanwhile.
@@ -412,7 +418,9 @@ impl Assets {
             log.warn(format_args!("{problem}; the cluster's configuration replaces it"));
             open::create(account, assignment.running_config(), *created)
         };
-        if self.ctx.hub.env.fs().metadata(&dir).is_ok() {
+        if self.ctx.hub.env.fs().metadata(&dir).is_ok()
+            && !open::is_folder_of_another(account, &config.name)
+        {
             if account.uses_folder(&config.name) {
                 return Err(errors::stream_create("a restore of this name is ending, try again"));
             }
@@ -511,7 +519,9 @@ impl Assets {
         before: Option<&Previous>,
     ) -> Result<(), ApiError> {
         let (name, is_member) = (&assignment.name, assignment.group.has(self.node.id));
-        let dir = stream.dir().map(|dir| layout::consumer(&dir, name));
+        let is_in_files = stream.config().storage == StorageType::File;
+        let dir = stream.dir().filter(|_| is_in_files && !is_folder_of_another(stream, name));
+        let dir = dir.map(|dir| layout::consumer(&dir, name));
         // A snapshot may have skipped the deletion of an earlier consumer of this name.
         let own = assignment.identity();
         let has_other_files = || {
@@ -569,9 +579,7 @@ impl Assets {
             let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.node.id));
             consumer.join(&self.node, assignment, is_new).map_err(errors::consumer_create)?;
         }
-        if let Some(dir) = &dir {
-            self.save_identity(dir, own, consumer.created.unix_ns());
-        }
+        self.save_identity(dir.as_deref(), own, consumer.created.unix_ns());
         self.migrations.watch(assignment.account(), &stream.name, name);
         Ok(())
     }

@@ -15,6 +15,7 @@ use crate::jetstream::reservations::Reservations;
 use crate::jetstream::usage::Usage;
 use crate::raft::wire::PeerId;
 use crate::store::commit::CommitPool;
+use crate::store::file::consumer_syncs::ConsumerSyncs;
 use crate::store::file::crypt::KeyRing;
 use arc_swap::ArcSwap;
 use std::any::Any;
@@ -57,6 +58,8 @@ pub struct Context {
     pub tasks: TaskScope,
     /// Makes streams durable.
     pub commits: CommitPool,
+    /// Makes consumers durable.
+    pub(crate) consumer_syncs: ConsumerSyncs,
     /// Threads for the input of Raft groups that may cause a sync.
     pub elections: ThreadShare,
     /// Bytes that streams use.
@@ -127,6 +130,7 @@ impl Context {
         tasks: &TaskScope,
     ) -> Arc<Self> {
         Arc::new(Self {
+            consumer_syncs: ConsumerSyncs::new(&hub.env, tasks, options.ack_sync_delay()),
             hub,
             identity,
             system,

@@ -4,7 +4,8 @@
 //! With order per key, it is also written before a message is sent.
 //!
 //! Blocking threads write it; one write covers all changes and all waiting clients. It costs as
-//! much as the changes, since the store appends them to a journal.
+//! much as the changes, since the store appends them to a journal. The server's next round of syncs
+//! makes them durable.
 
 use super::core::Unsaved;
 use super::outlet::answer;
@@ -12,13 +13,15 @@ use super::{Consumer, State};
 use crate::broker::Posts;
 use crate::broker::posts::Mark;
 use crate::jetstream::common::kept_reply::KeptReply;
+use crate::jetstream::context::Context;
 use crate::jetstream::stream::Stream;
-use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, StorageType};
+use crate::model::{
+    ConsumerConfig, ConsumerState, DeliverPolicy, FileConsumerInfo, SequencePair, StorageType,
+};
 use crate::store::consumer::ConsumerStore;
-use crate::store::consumer::core::validate;
 use crate::store::file::consumer_store::{self, FileConsumerStore, Place};
 use crate::store::file::consumers::{self, ConsumerError};
-use crate::store::file::layout;
+use crate::store::file::{consumer_syncs, files, layout, spelling};
 use crate::store::stream::StoreError;
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -30,8 +33,58 @@ pub(super) fn is_volatile(stream: &Stream, config: &ConsumerConfig) -> bool {
     stream.config().storage == StorageType::Memory || config.mem_storage || config.direct
 }
 
-/// Opens or creates a consumer's files. Blocks.
-pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsumerStore, String> {
+/// Whether the disk gives the folder of another consumer for this name. Blocks.
+pub(in crate::jetstream) fn is_folder_of_another(stream: &Stream, name: &str) -> bool {
+    let (Some(account), Some(dir)) = (stream.account.upgrade(), stream.dir()) else { return false };
+    let (fs, folder) = (stream.ctx.hub.env.fs(), layout::consumer(&dir, name));
+    let is_own = || {
+        let asset = layout::consumer_asset(&stream.name, name);
+        let (hashed, keys) =
+            (format!("{}/{name}", stream.name), stream.ctx.keys(&account.account.name));
+        files::meta(fs, &folder, &asset, &hashed, keys.as_deref()).is_ok_and(|it| it.sum_matches)
+    };
+    let others = || stream.all_attached().iter().map(|other| other.name().to_owned()).collect();
+    spelling::is_of_another(fs, &folder, &is_own, &others)
+}
+
+/// Opens or creates a consumer's files. `is_recovered` means that it was found on disk. Blocks.
+pub(super) fn open(
+    stream: &Stream,
+    info: &FileConsumerInfo,
+    is_recovered: bool,
+) -> Result<FileConsumerStore, String> {
+    if !is_recovered && is_folder_of_another(stream, &info.name) {
+        return Err(spelling::refusal("consumer", &info.name));
+    }
+    let mut kept = open_sound(stream, info)?;
+    if !kept.has_state()
+        && let Some(stream_seq) = start_after_loss(stream, info, is_recovered)
+    {
+        let position = SequencePair { consumer_seq: 0, stream_seq };
+        let state =
+            ConsumerState { delivered: position, ack_floor: position, ..Default::default() };
+        kept.save(&state).map_err(|e| e.to_string())?;
+    }
+    Ok(kept)
+}
+
+/// The sequence after which a consumer goes on that has lost its state, if its deliver policy would
+/// skip the messages that came since its creation. Blocks.
+fn start_after_loss(stream: &Stream, info: &FileConsumerInfo, is_recovered: bool) -> Option<u64> {
+    let (fs, dir) = (stream.ctx.hub.env.fs(), stream.dir()?);
+    let was_damaged = || consumer_store::has_state_aside(fs, &dir, &info.name);
+    match info.config.deliver_policy {
+        DeliverPolicy::New if is_recovered || was_damaged() => {
+            let first = stream.lock().store.get_mut().seq_from_time(info.created.unix_ns());
+            Some(first.saturating_sub(1))
+        }
+        DeliverPolicy::Last | DeliverPolicy::LastPerSubject if was_damaged() => Some(0),
+        _ => None,
+    }
+}
+
+/// Opens or creates a consumer's files, and sets damaged ones aside. Blocks.
+fn open_sound(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsumerStore, String> {
     let account = stream.account.upgrade().ok_or("the account is gone")?;
     let dir = account.dir().join(&stream.name);
     let env = stream.ctx.hub.env.clone();
@@ -59,12 +112,7 @@ pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsu
     };
     let problem = match opened {
         Err(e) if e.is_damage_in(layout::CONSUMER_STATE) => e.to_string(),
-        Err(e) => return Err(e.to_string()),
-        // The file has no checksum, so damage may only show as a state that contradicts itself.
-        Ok(kept) => match kept.core().and_then(|core| validate(core.state())) {
-            Ok(()) => return Ok(kept),
-            Err(e) => format!("{}: {e}", folder.join(layout::CONSUMER_STATE).display()),
-        },
+        opened => return opened.map_err(|e| e.to_string()),
     };
     // Start over without the damaged state: redelivering is better than never delivering.
     let aside = consumer_store::set_state_aside(env.fs(), &dir, &info.name);
@@ -164,30 +212,40 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
 }
 
 /// Removes the files. Blocks.
-pub(super) fn delete(kept: &mut FileConsumerStore) -> Result<(), StoreError> {
-    kept.delete()
+pub(super) fn delete(ctx: &Context, kept: &mut FileConsumerStore) -> Result<(), StoreError> {
+    kept.delete().inspect(|()| ctx.consumer_syncs.add_deleted(kept))
 }
 
 impl Consumer {
-    /// Writes its state. Blocks.
+    /// Writes its whole state, and syncs it. Blocks.
     pub(in crate::jetstream) fn save_now(&self) -> Result<(), StoreError> {
         match &mut *self.kept.lock() {
-            Some(kept) => {
-                self.state.lock().core.forget_saved();
-                kept.save(&self.snapshot())
-            }
+            Some(kept) => self.save_snapshot(kept).and_then(|()| kept.flush()),
             None => Ok(()),
         }
     }
 
-    /// Syncs its folder if that is new. Blocks.
-    pub(super) fn sync_creation(&self) {
-        let mut kept = self.kept.lock();
-        if let Some(kept) = kept.as_mut().filter(|_| !self.state.lock().closed)
-            && let Err(e) = kept.sync_creation()
-        {
-            self.warn_unsaved(&e.into());
+    /// Writes the state that it was opened with, unless its files have that. Blocks.
+    pub(super) fn save_opened(self: &Arc<Self>) -> Result<(), StoreError> {
+        let Some(kept) = &mut *self.kept.lock() else { return Ok(()) };
+        let is_new = !kept.has_state();
+        match self.save_snapshot(kept) {
+            // On a full disk, the consumers that exist have to serve, and so make room.
+            Err(StoreError::Io(e)) if !is_new => self.warn_unsaved(&e.into()),
+            saved => saved?,
         }
+        self.sync_later(kept);
+        Ok(())
+    }
+
+    fn save_snapshot(&self, kept: &mut FileConsumerStore) -> Result<(), StoreError> {
+        self.state.lock().core.forget_saved();
+        kept.save(&self.snapshot())
+    }
+
+    /// Has the next round sync what was written.
+    pub(super) fn sync_later(self: &Arc<Self>, kept: &mut FileConsumerStore) {
+        self.ctx.consumer_syncs.add(kept, Arc::<Self>::downgrade(self));
     }
 
     /// Starts saving the state on a blocking thread.
@@ -226,10 +284,9 @@ impl Consumer {
     fn save(self: &Arc<Self>) {
         loop {
             let mut kept = self.kept.lock();
-            let (unsaved, is_due, confirm, unsent) = {
+            let (unsaved, confirm, unsent) = {
                 let (now, wall_ns) = (self.now(), self.ctx.now_ns());
                 let mut state = self.state.lock();
-                // The deadline outlasts a write for confirmations, which only appends.
                 let is_due = state.save_at.take_if(|at| at.0 as i64 <= now).is_some();
                 let confirm = state.confirm.take();
                 let unsent = state.unsent.take();
@@ -237,11 +294,10 @@ impl Consumer {
                     state.saving = false;
                     return;
                 }
-                (state.core.take_unsaved(now, wall_ns), is_due, confirm, unsent)
+                (state.core.take_unsaved(now, wall_ns), confirm, unsent)
             };
             let written = match (&mut *kept, unsaved) {
                 (Some(kept), Unsaved::All(state)) => kept.save(&state),
-                (Some(kept), Unsaved::Changes(changes)) if is_due => kept.settle(&changes),
                 (Some(kept), Unsaved::Changes(changes)) => kept.append(&changes),
                 // The consumer was deleted.
                 (None, _) => Err(StoreError::Closed),
@@ -249,6 +305,7 @@ impl Consumer {
             if written.is_err() {
                 self.state.lock().core.forget_saved();
             }
+            kept.iter_mut().for_each(|kept| self.sync_later(kept));
             drop(kept);
             // A full disk does not stop the deliveries, which may free it.
             if !unsent.is_empty() {
@@ -288,5 +345,17 @@ impl Consumer {
     pub(super) fn warn_unsaved(&self, error: &StoreError) {
         let consumer = self.label();
         self.warn(format_args!("Consumer '{consumer}' is not written: {error}"));
+    }
+}
+
+impl consumer_syncs::Owner for Consumer {
+    fn with_store(&self, work: &mut dyn FnMut(&mut FileConsumerStore) -> Result<(), StoreError>) {
+        let mut kept = self.kept.lock();
+        // The folder of one that has stopped may be its successor's by now.
+        if let Some(kept) = kept.as_mut().filter(|_| !self.state.lock().closed)
+            && let Err(e) = work(kept)
+        {
+            self.warn_unsaved(&e);
+        }
     }
 }

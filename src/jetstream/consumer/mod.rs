@@ -43,6 +43,7 @@ pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
 pub use figures::Figures;
 pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerExtInfo, ConsumerInfo, PriorityGroupState, SequenceInfo};
+pub(in crate::jetstream) use keep::is_folder_of_another;
 pub use of_stream::StreamExt;
 pub use replica::Replica;
 
@@ -167,7 +168,7 @@ impl Consumer {
         };
         let info = FileConsumerInfo { created, name, config };
         let keeps = !keep::is_volatile(stream, &info.config);
-        let kept = keeps.then(|| keep::open(stream, &info)).transpose();
+        let kept = keeps.then(|| keep::open(stream, &info, false)).transpose();
         let kept = kept.map_err(errors::consumer_store_failed)?;
         Self::open(stream, info, kept).map_err(errors::consumer_store_failed)
     }
@@ -185,7 +186,7 @@ impl Consumer {
         let (mut consumers, mut unopened) = (Vec::with_capacity(found.len()), Vec::new());
         for (name, info) in found {
             let opened = info.and_then(|info| {
-                let kept = keep::open(stream, &info)?;
+                let kept = keep::open(stream, &info, true)?;
                 Self::open(stream, info, Some(kept))
             });
             match opened {
@@ -214,7 +215,7 @@ impl Consumer {
         if keep::is_volatile(stream, &info.config)
             && let Some(mut kept) = kept.take()
         {
-            keep::delete(&mut kept).map_err(|e| e.to_string())?;
+            keep::delete(&stream.ctx, &mut kept).map_err(|e| e.to_string())?;
         }
         let FileConsumerInfo { created, name, config } = info;
         let (ctx, config) = (stream.ctx.clone(), Arc::new(config));
@@ -263,7 +264,7 @@ impl Consumer {
             kept: Mutex::new(Rank::ConsumerStore, kept.map(Box::new)),
             replica: ArcSwapOption::empty(),
         });
-        consumer.save_now().map_err(|e| e.to_string())?;
+        consumer.save_opened().map_err(|e| e.to_string())?;
         // Or its timer would write the same state again.
         consumer.state.lock().core.take_changed();
         stream.lock().readers.insert(consumer.clone(), config);
@@ -299,6 +300,7 @@ impl Consumer {
         let _role = replica.as_ref().map(|replica| replica.hold_role());
         if let Some(kept) = &mut *self.kept.lock() {
             kept.update_config(&config).map_err(errors::consumer_store_failed)?;
+            self.sync_later(kept);
         }
         let now = self.now();
         let (old, config) = (self.config(), Arc::new(config));
@@ -463,7 +465,9 @@ impl Consumer {
         }
         self.close();
         match self.kept.lock().take() {
-            Some(mut kept) => keep::delete(&mut kept).map_err(errors::stream_general_error),
+            Some(mut kept) => {
+                keep::delete(&self.ctx, &mut kept).map_err(errors::stream_general_error)
+            }
             None => Ok(()),
         }
     }

@@ -157,9 +157,6 @@ impl StreamExt for Stream {
         let consumer = Consumer::create(self, config, created)?;
         let hold = consumer.hold();
         self.attach(consumer.clone(), consumer.is_volatile());
-        if consumer.kept.lock().as_ref().is_some_and(|kept| kept.is_unsynced()) {
-            self.sync_consumer_later(&consumer.name);
-        }
         consumer.start();
         Ok((consumer, hold))
     }
@@ -215,10 +212,6 @@ impl StreamConsumer for Consumer {
 
     fn redirect_source(&self) {
         Consumer::redirect_source(self)
-    }
-
-    fn sync_creation(&self) {
-        Consumer::sync_creation(self)
     }
 
     fn stop(&self) {

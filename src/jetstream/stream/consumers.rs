@@ -39,8 +39,6 @@ pub trait StreamConsumer: Any + Send + Sync {
     fn stream_purged(self: Arc<Self>, first_seq: u64, posts: &mut Posts);
     /// Has its mirror or source ask the stream's leader for a new consumer.
     fn redirect_source(&self);
-    /// Syncs its folder if that is new. Blocks.
-    fn sync_creation(&self);
     /// Stops it and saves its state. Blocks.
     fn stop(&self);
     /// Stops it and removes its files. Blocks.
@@ -58,14 +56,11 @@ pub(super) struct Attached {
     by_name: SortedMap<Box<str>, Arc<dyn StreamConsumer>>,
     /// The names of those of mirrors and sources, so that counting the others locks no consumer.
     direct: SortedSet<Box<str>>,
-    /// The names of those whose folders wait for their first sync.
-    pub(super) unsynced: SortedSet<Box<str>>,
 }
 
 impl Attached {
     pub(super) fn remove(&mut self, name: &str) -> Option<Arc<dyn StreamConsumer>> {
         self.direct.remove(name);
-        self.unsynced.remove(name);
         self.by_name.remove(name)
     }
 

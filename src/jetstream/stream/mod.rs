@@ -266,7 +266,8 @@ impl Stream {
         self.ctx.reservations.change(None, Some(&self.config()));
         self.unsubscribe(true);
         let consumers = std::mem::take(&mut *self.consumers.lock());
-        consumers.into_values().for_each(|consumer| consumer.stop());
+        let consumers: Vec<_> = consumers.into_values().collect();
+        crate::base::tasks::for_each_in_parallel(&self.ctx.hub.env, &consumers, |it| it.stop());
         if let Some(replica) = self.replica.swap(None) {
             replica.leave(false);
         }

@@ -49,7 +49,6 @@ impl StreamConsumer for Reader {
     fn follow_retention(&self, _: RetentionPolicy) {}
     fn stream_purged(self: Arc<Self>, _: u64, _: &mut Posts) {}
     fn redirect_source(&self) {}
-    fn sync_creation(&self) {}
     fn stop(&self) {}
     fn delete(&self) -> Result<(), ApiError> {
         Ok(())

@@ -9,6 +9,9 @@
 use crate::base::codec::{Cursor, put_uvarint, put_varint};
 use crate::model::{ConsumerState, Pending, SequencePair};
 
+/// A time changes by less than this on its way to the monotonic clock and back.
+const JITTER_NS: u64 = 1_000_000;
+
 /// The new values of all that has changed in a state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
@@ -32,6 +35,28 @@ pub struct Message {
 }
 
 impl Changes {
+    /// The changes that lead from `old` to `new`, but for times that differ by less than [`JITTER_NS`].
+    pub(crate) fn between(old: &ConsumerState, new: &ConsumerState) -> Self {
+        let message = |state: &ConsumerState, seq: u64| Message {
+            seq,
+            pending: state.pending.get(&seq).copied(),
+            redelivered: state.redelivered.get(&seq).copied().unwrap_or(0),
+        };
+        let listed = [old, new].map(|state| state.pending.keys().chain(state.redelivered.keys()));
+        let mut seqs: Vec<u64> = listed.into_iter().flatten().copied().collect();
+        seqs.sort_unstable();
+        seqs.dedup();
+        let differs = |new: &Message| match (message(old, new.seq), new.pending) {
+            (Message { pending: Some(was), redelivered, .. }, Some(is)) => {
+                (was.sequence, redelivered) != (is.sequence, new.redelivered)
+                    || was.timestamp.abs_diff(is.timestamp) >= JITTER_NS
+            }
+            (old, _) => old != *new,
+        };
+        let messages = seqs.into_iter().map(|seq| message(new, seq)).filter(differs).collect();
+        Self { delivered: new.delivered, ack_floor: new.ack_floor, messages }
+    }
+
     /// Changes a state.
     pub fn apply(&self, state: &mut ConsumerState) {
         (state.delivered, state.ack_floor) = (self.delivered, self.ack_floor);

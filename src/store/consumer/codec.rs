@@ -11,13 +11,21 @@
 //! Sequences are stored relative to the ack floor, and times as whole seconds: version 2 counts
 //! back from a base time, version 1 forward from it. Version 1 stores the next message to deliver
 //! instead of the last delivered one, also relative to the ack floor.
+//!
+//! The format has no place for a checksum, but all servers drop a redelivery entry whose count is 0.
+//! The files of this server end with two such entries: a mark, and a hash of all before them.
 
 use crate::base::codec::{Cursor, put_uvarint, put_varint};
 use crate::model::{ConsumerState, Pending, SequencePair};
+use crate::store::file::hash::{HASH_LEN, KeyedHash};
 
 const MAGIC: u8 = 22;
 const VERSION: u8 = 2;
 const SECOND_NS: i64 = 1_000_000_000;
+/// The entry before a checksum.
+const MARK: [u8; 9] = *b"\xe3\xe8\xe5\xe3\xeb\xf3\xf5m\0";
+/// The entry with a checksum.
+type Sum = [u8; HASH_LEN + 2];
 
 /// Why bytes are not a consumer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +33,9 @@ pub enum DecodeError {
     /// The bytes do not begin like a state, or are damaged.
     #[error("corrupt state file")]
     Corrupt,
+    /// The bytes are not those that were written.
+    #[error("corrupt state file: it does not match its checksum")]
+    Checksum,
     /// The version is unknown.
     #[error("unsupported version: {0}")]
     Version(u8),
@@ -33,7 +44,12 @@ pub enum DecodeError {
 /// Encodes a state. Times of pending messages are rounded to whole seconds and counted back from
 /// `now_ns` (nanoseconds since the Unix epoch), which itself is not kept.
 pub fn encode(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
-    let mut out = Vec::with_capacity(32 + state.pending.len() * 12 + state.redelivered.len() * 6);
+    encode_before(state, now_ns, 0)
+}
+
+/// Encodes a state whose last list has `more` entries, which the caller appends.
+fn encode_before(state: &ConsumerState, now_ns: i64, more: u64) -> Vec<u8> {
+    let mut out = Vec::with_capacity(64 + state.pending.len() * 12 + state.redelivered.len() * 6);
     out.extend_from_slice(&[MAGIC, VERSION]);
     let (floor, delivered) = (state.ack_floor, state.delivered);
     for seq in [floor.consumer_seq, floor.stream_seq, delivered.consumer_seq, delivered.stream_seq]
@@ -51,7 +67,7 @@ pub fn encode(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
             put_varint(&mut out, base - pending.timestamp / SECOND_NS);
         }
     }
-    put_uvarint(&mut out, state.redelivered.len() as u64);
+    put_uvarint(&mut out, state.redelivered.len() as u64 + more);
     for (seq, deliveries) in &state.redelivered {
         put_uvarint(&mut out, seq.wrapping_sub(floor.stream_seq));
         put_uvarint(&mut out, *deliveries);
@@ -59,16 +75,29 @@ pub fn encode(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
     out
 }
 
-/// Like [`encode`], in bytes that no server writes otherwise: the number of pending messages has one
-/// byte more than it needs. All servers read it alike.
-pub fn encode_marked(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
-    let mut out = encode(state, now_ns);
-    let mut numbers = Cursor::new(&out[2..]);
-    skip(&mut numbers, 5).expect("every state begins with five numbers");
-    let end = out.len() - numbers.rest().len();
-    out[end - 1] |= 0x80;
-    out.insert(end, 0);
+/// Like [`encode`], with a checksum. All servers read it alike.
+pub(crate) fn encode_file(state: &ConsumerState) -> Vec<u8> {
+    // Times could be counted from any base; the latest one makes the file shortest.
+    let latest = state.pending.values().map(|pending| pending.timestamp).max();
+    let mut out = encode_before(state, latest.unwrap_or(0), 2);
+    let sum = sum(&out);
+    out.extend(MARK.into_iter().chain(sum));
     out
+}
+
+/// The hash of `content` as an entry: a uvarint of fixed length, and the count 0.
+fn sum(content: &[u8]) -> Sum {
+    let hash = KeyedHash::named("o.dat").sum(&[content]);
+    std::array::from_fn(|at| hash.get(at).map_or(u8::from(at == HASH_LEN), |byte| byte | 0x80))
+}
+
+/// Whether a file matches its checksum; `None` if it has none. Either entry shows that it has one,
+/// so that damage to the other does not pass.
+pub(crate) fn matches_checksum(file: &[u8]) -> Option<bool> {
+    let (rest, found): (_, &Sum) = file.split_last_chunk()?;
+    let (content, mark) = rest.split_last_chunk()?;
+    let (has_mark, has_sum) = (*mark == MARK, *found == sum(content));
+    (has_mark || has_sum).then_some(has_mark && has_sum)
 }
 
 /// Decodes a state of any version.
@@ -105,8 +134,11 @@ fn decode_up_to(bytes: &[u8], seq_max: u64) -> Result<ConsumerState, DecodeError
 /// truncated. No server writes a sequence twice, or trailing bytes.
 ///
 /// # Errors
-/// If the bytes are not a complete, valid state.
+/// If the bytes are not a complete, valid state, or do not match the checksum that they have.
 pub fn decode_file(bytes: &[u8]) -> Result<ConsumerState, DecodeError> {
+    if matches_checksum(bytes) == Some(false) {
+        return Err(DecodeError::Checksum);
+    }
     let state = decode(bytes)?;
     let whole = bytes[1] != VERSION || is_whole(&bytes[2..], &state) == Some(true);
     if whole { Ok(state) } else { Err(DecodeError::Corrupt) }
@@ -302,6 +334,20 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_checksum_is_read_as_nothing_and_shows_any_flipped_bit(state in state()) {
+            let mut file = encode_file(&state);
+            prop_assert_eq!(decode(&file), Ok(state.clone()));
+            prop_assert_eq!(decode_file(&file), Ok(state.clone()));
+            prop_assert_eq!(matches_checksum(&encode(&state, 0)), None);
+            for at in 0..file.len() {
+                file[at] ^= 1 << (at % 8);
+                prop_assert_eq!(decode_file(&file), Err(DecodeError::Checksum));
+                file[at] ^= 1 << (at % 8);
+                prop_assert!(decode_file(&file[..at]).is_err());
+            }
+        }
+
         #[test]
         fn is_read_back(state in state(), now: i64, bit in any::<prop::sample::Index>()) {
             let mut bytes = encode(&state, now);

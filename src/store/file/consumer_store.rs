@@ -1,9 +1,11 @@
 //! The directory of a running consumer, `obs/<consumer>/`, with its configuration and state.
 //!
-//! The store has no background writer. Its owner calls [`FileConsumerStore::flush`], which rewrites
-//! the whole state file if anything changed, or passes the changes, which go to a journal beside
-//! that file. Upstream reads only the state file. So that is rewritten when the consumer moves back
-//! or stops, and an older one only causes redeliveries.
+//! The store has no background writer. Its owner passes it changes, which go to a journal beside the
+//! state file, and has them synced later (`consumer_syncs`). A state file is synced before it
+//! replaces another, so a power loss takes only the unsynced end of the journal.
+//!
+//! Upstream reads only the state file. So the journal is *folded* into that when the consumer moves
+//! back or stops, and now and then in between. An older state file only causes redeliveries.
 //!
 //! To delete a consumer, the store renames its folder out of `obs/` in one step. No part of it can
 //! then be found under its old name.
@@ -24,7 +26,7 @@ use super::replace;
 use crate::base::fs::{Fs, OpenMode};
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, Time};
 use crate::store::consumer::changes::Changes;
-use crate::store::consumer::core::ConsumerCore;
+use crate::store::consumer::core::{ConsumerCore, validate};
 use crate::store::consumer::{ConsumerStore, codec};
 use crate::store::stream::StoreError;
 use std::io::{self, ErrorKind};
@@ -36,7 +38,7 @@ const DAMAGED_STATE: &str = "damaged.o.dat";
 /// Prefix of a consumer's folder while it is being deleted; it is in the stream's folder then.
 const DELETED: &str = ".deleted.";
 /// A state with up to this many entries is cheap to write whole.
-const SMALL: usize = 1024;
+const SMALL: u64 = 1024;
 
 /// Source of cryptographically secure random bytes.
 pub type Entropy = Box<dyn FnMut(&mut [u8]) + Send>;
@@ -52,7 +54,7 @@ pub struct Place<'a> {
     /// Source of cryptographically secure random bytes, used as long as the consumer is open.
     pub entropy: Entropy,
     /// Whether data is on disk before a call returns, as `sync_interval: always` requires. Without
-    /// it, a power loss may damage the state, but never the configuration.
+    /// it, a power loss may leave an earlier state.
     pub durable: bool,
 }
 
@@ -92,6 +94,62 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> OpenError {
     |source| ConsumerError::File(error(source)).into()
 }
 
+/// How much of a consumer's folder waits for a sync. Each includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Unsynced {
+    #[default]
+    Nothing,
+    /// The end of the journal.
+    Records,
+    /// Whether there is a journal.
+    Names,
+    /// All files, of a consumer that is new or has a new configuration.
+    Folder,
+}
+
+/// The files and folders of a consumer that wait for a sync.
+#[derive(Debug)]
+pub(crate) struct Syncs {
+    /// The consumer's folder.
+    pub dir: PathBuf,
+    what: Unsynced,
+}
+
+impl Syncs {
+    fn files(&self) -> &'static [&'static str] {
+        use layout::{CONSUMER_JOURNAL, CONSUMER_STATE, META, META_SUM};
+        match self.what {
+            Unsynced::Nothing => &[],
+            Unsynced::Records | Unsynced::Names => &[CONSUMER_JOURNAL],
+            Unsynced::Folder => &[META, META_SUM, CONSUMER_STATE, CONSUMER_JOURNAL],
+        }
+    }
+
+    fn folders(&self) -> usize {
+        match self.what {
+            Unsynced::Nothing | Unsynced::Records => 0,
+            Unsynced::Names => 1,
+            // Its own folder, `obs`, and the stream's, in which `obs` may be new.
+            Unsynced::Folder => 3,
+        }
+    }
+
+    /// How many syncs they take at most.
+    pub fn count(&self) -> usize {
+        self.files().len() + self.folders()
+    }
+
+    /// Syncs them. The store may meanwhile go on, and remove any of them.
+    pub fn run(&self, fs: &dyn Fs) -> io::Result<()> {
+        let mode = OpenMode { write: true, ..OpenMode::default() };
+        let files =
+            self.files().iter().map(|name| fs.open(&self.dir.join(name), mode)?.sync_data());
+        let folders = self.dir.ancestors().take(self.folders()).map(|folder| fs.sync_dir(folder));
+        let mut errors = files.chain(folders).filter_map(Result::err);
+        errors.find(|e| e.kind() != ErrorKind::NotFound).map_or(Ok(()), Err)
+    }
+}
+
 /// Stores a consumer's state in its directory. If writing fails, the state stays dirty, and the
 /// next flush tries again. It must not be used after its stream was closed.
 pub struct FileConsumerStore {
@@ -114,8 +172,9 @@ pub struct FileConsumerStore {
     /// The folder may hold a journal.
     has_journal: bool,
     sum_was_wrong: bool,
-    /// The first configuration is left for [`Self::sync_creation`].
-    is_unsynced: bool,
+    unsynced: Unsynced,
+    /// Whether it waits for a round of `consumer_syncs`.
+    pub(super) is_listed: bool,
 }
 
 impl std::fmt::Debug for FileConsumerStore {
@@ -137,7 +196,7 @@ impl FileConsumerStore {
     }
 
     /// Like [`Self::open`], but unless the place is `durable`, a new consumer does not wait for the
-    /// disk. A power loss before [`Self::sync_creation`] may leave its files empty.
+    /// disk. A power loss before [`Self::flush`] or a round of syncs may leave its files empty.
     ///
     /// # Errors
     ///
@@ -173,10 +232,13 @@ impl FileConsumerStore {
             journal: None,
             has_journal: false,
             sum_was_wrong: false,
-            is_unsynced: false,
+            unsynced: Unsynced::Nothing,
+            is_listed: false,
         };
         let is_new = store.make_folder()?;
-        store.is_unsynced = is_new && defers_sync;
+        if is_new && defers_sync {
+            store.unsynced = Unsynced::Folder;
+        }
         let opened = match is_new {
             true => store.create(&stream, info, place.keys),
             false => store.load(&stream, info, place.keys),
@@ -188,26 +250,32 @@ impl FileConsumerStore {
         opened.map(|()| store)
     }
 
-    /// Whether the consumer is new, and [`Self::sync_creation`] is due.
-    pub fn is_unsynced(&self) -> bool {
-        self.is_unsynced
+    /// The folder that lists it, whose sync makes its deletion durable.
+    pub(super) fn parent(&self) -> &Path {
+        self.dir.parent().unwrap_or(&self.dir)
     }
 
-    /// Makes a new consumer's configuration and folder survive a power loss.
-    ///
-    /// # Errors
-    ///
-    /// The system's error.
-    pub fn sync_creation(&mut self) -> io::Result<()> {
-        if !self.is_unsynced {
-            return Ok(());
-        }
-        let mode = OpenMode { write: true, ..OpenMode::default() };
-        self.fs.open(&self.dir.join(layout::META), mode)?.sync_data()?;
-        // Its own folder, `obs`, and the stream's, in which `obs` may be new.
-        self.dir.ancestors().take(3).try_for_each(|folder| self.fs.sync_dir(folder))?;
-        self.is_unsynced = false;
-        Ok(())
+    /// Whether a round of syncs has work here: something is unsynced, or the state file is behind.
+    pub(super) fn has_work(&self) -> bool {
+        self.unsynced != Unsynced::Nothing || self.has_journal || self.dirty
+    }
+
+    /// Takes what waits for a sync. If that fails, call [`Self::sync_failed`].
+    pub(super) fn take_syncs(&mut self) -> Syncs {
+        Syncs { dir: self.dir.clone(), what: std::mem::take(&mut self.unsynced) }
+    }
+
+    /// The system may have dropped the data, so the whole state has to be written again.
+    pub(super) fn sync_failed(&mut self, syncs: &Syncs) {
+        self.unsynced = self.unsynced.max(syncs.what);
+        (self.journal, self.dirty) = (None, true);
+    }
+
+    /// The length of the journal, if a fold costs little more than the journal has.
+    pub(super) fn foldable(&self) -> Option<u64> {
+        let (state, len) = (self.core.as_ref()?.state(), self.journal.as_ref()?.len());
+        let entries = (state.pending.len() + state.redelivered.len()) as u64;
+        (len > 0 && entries <= SMALL + len / 8).then_some(len)
     }
 
     /// Whether the state has changed since it was last written.
@@ -221,30 +289,35 @@ impl FileConsumerStore {
         self.sum_was_wrong
     }
 
-    /// Writes the whole state, unless the state file has it.
+    /// Writes the whole state, unless the state file has it, and syncs all.
     ///
     /// # Errors
     ///
     /// The system's error, or [`StoreError::Closed`].
     pub fn flush(&mut self) -> Result<(), StoreError> {
-        self.core()?;
-        if self.dirty || self.has_journal {
-            self.write_state(codec::encode)?;
-        }
-        Ok(())
+        let folded = self.fold();
+        // A disk without room for the state file can still sync the journal.
+        let syncs = self.take_syncs();
+        let synced = syncs.run(&*self.fs).inspect_err(|_| self.sync_failed(&syncs));
+        folded.and(synced.map_err(StoreError::from))
     }
 
-    /// Takes a whole state and writes it, unless the state file has it.
+    /// Writes the whole state, unless the state file has it.
+    pub(super) fn fold(&mut self) -> Result<(), StoreError> {
+        self.core()?;
+        if self.dirty || self.has_journal { self.write_state() } else { Ok(()) }
+    }
+
+    /// Takes a whole state, and writes how it differs.
     ///
     /// # Errors
     ///
     /// The system's error, or [`StoreError::Closed`]; or if the state contradicts itself.
     pub fn save(&mut self, state: &ConsumerState) -> Result<(), StoreError> {
+        validate(state)?;
         // An earlier process may not have synced the file.
-        if self.durable || !self.has_file || self.core()?.state() != state {
-            self.change(&mut |core| core.force_update(state))?;
-        }
-        self.flush()
+        self.dirty |= self.durable || !self.has_file;
+        self.append(&Changes::between(self.core()?.state(), state))
     }
 
     /// Applies changes and writes them. Over many calls, the cost is that of the changes alone.
@@ -259,32 +332,22 @@ impl FileConsumerStore {
             return Ok(());
         }
         // After a failure the journal stays away, since its end is unknown.
-        let journal = match self.journal.take().filter(|journal| !journal.is_full()) {
-            Some(mut journal) => {
-                let body = self.seal(changes.encode());
-                self.has_journal = true;
-                journal.append(&*self.fs, &self.dir, &body, self.durable)?;
-                journal
-            }
-            None => Box::new(Journal::after(&self.write_state(codec::encode_marked)?)),
+        let Some(mut journal) = self.journal.take().filter(|journal| !journal.is_full()) else {
+            return self.write_state();
         };
+        let body = self.seal(changes.encode());
+        self.note(if self.has_journal { Unsynced::Records } else { Unsynced::Names });
+        self.has_journal = true;
+        journal.append(&*self.fs, &self.dir, &body, self.durable)?;
         (self.journal, self.dirty) = (Some(journal), false);
         Ok(())
     }
 
-    /// Like [`FileConsumerStore::append`], but brings the state file up to date if that is cheap.
-    ///
-    /// # Errors
-    ///
-    /// See [`FileConsumerStore::append`].
-    pub fn settle(&mut self, changes: &Changes) -> Result<(), StoreError> {
-        let state = self.core()?.state();
-        let removes = changes.messages.iter().filter(|message| message.pending.is_none()).count();
-        if state.pending.len() + state.redelivered.len() > SMALL + removes {
-            return self.append(changes);
+    /// Notes a write that waits for a sync.
+    fn note(&mut self, written: Unsynced) {
+        if !self.durable {
+            self.unsynced = self.unsynced.max(written);
         }
-        self.apply(changes)?;
-        self.flush()
     }
 
     fn apply(&mut self, changes: &Changes) -> Result<(), StoreError> {
@@ -300,24 +363,28 @@ impl FileConsumerStore {
         core.apply(changes)
     }
 
-    /// Replaces the state file and removes the journal. Returns the file's bytes.
-    fn write_state(
-        &mut self,
-        encode: fn(&ConsumerState, i64) -> Vec<u8>,
-    ) -> Result<Vec<u8>, StoreError> {
-        self.journal = None;
-        let state = self.core()?.state();
-        // Times could be counted from any base; the latest one makes the file shortest.
-        let times = state.pending.values().map(|pending| pending.timestamp);
-        let content = encode(state, times.max().unwrap_or(0));
+    /// Replaces the state file and removes the journal. If there is no room for the file, the
+    /// journal goes on.
+    fn write_state(&mut self) -> Result<(), StoreError> {
+        let content = codec::encode_file(self.core()?.state());
         let content = self.seal(content);
-        let path = self.dir.join(layout::CONSUMER_STATE);
-        replace::file(&*self.fs, &path, &content, self.durable)?;
-        if self.has_journal {
-            journal::remove(&*self.fs, &self.dir, self.durable)?;
+        let (fs, path) = (&*self.fs, self.dir.join(layout::CONSUMER_STATE));
+        let is_first = self.unsynced == Unsynced::Folder && !self.has_file;
+        let write = if is_first { replace::file } else { replace::whole };
+        write(fs, &path, &content, false)?;
+        (self.journal, self.dirty, self.has_file) = (None, true, true);
+        if !is_first {
+            // Otherwise a power loss could leave the old file without its journal.
+            fs.sync_dir(&self.dir)?;
         }
-        (self.dirty, self.has_file, self.has_journal) = (false, true, false);
-        Ok(content)
+        if self.has_journal {
+            journal::remove(fs, &self.dir, self.durable)?;
+            // The journal would apply again if the consumer has returned to its last state file.
+            self.note(Unsynced::Names);
+        }
+        (self.dirty, self.has_journal) = (false, false);
+        self.journal = Some(Box::new(Journal::after(&content)));
+        Ok(())
     }
 
     fn seal(&mut self, content: Vec<u8>) -> Vec<u8> {
@@ -342,6 +409,7 @@ impl FileConsumerStore {
         };
         // After a power loss, an empty configuration would lose the consumer.
         self.write_meta(&info, replace::whole)?;
+        self.note(Unsynced::Folder);
         if let Some(core) = &mut self.core {
             core.config = config.into();
         }
@@ -365,7 +433,7 @@ impl FileConsumerStore {
         keys: Option<&KeyRing>,
     ) -> Result<(), OpenError> {
         self.prepare(stream, keys, &self.dir.join(layout::META_KEY))?;
-        let write = if self.is_unsynced { replace::file } else { replace::whole };
+        let write = if self.unsynced == Unsynced::Folder { replace::file } else { replace::whole };
         self.write_meta(info, write).map_err(io_error(&self.dir))
     }
 
@@ -439,12 +507,15 @@ impl FileConsumerStore {
 
     fn load_state(&mut self, path: &Path, config: &ConsumerConfig) -> Result<(), OpenError> {
         if let Some(file) = files::read_if_there(&*self.fs, path).map_err(ConsumerError::File)? {
-            let (state, has_journal) =
-                decode_state(&*self.fs, &self.dir, &file, self.key.as_ref())?;
-            (self.has_file, self.has_journal) = (true, has_journal);
-            self.core = Some(ConsumerCore::with_state(config, state));
+            let found = decode_state(&*self.fs, &self.dir, &file, self.key.as_ref())?;
+            (self.has_file, self.has_journal) = (true, found.journal.has_records());
+            self.journal = found.has_checksum.then(|| Box::new(found.journal));
+            self.core = Some(ConsumerCore::with_state(config, found.state));
         }
-        if !self.has_journal {
+        if self.has_journal {
+            // The last process has ended without a stop, and so without a sync.
+            self.note(Unsynced::Folder);
+        } else {
             // The journal of another state file would apply if the consumer returned to that state.
             journal::remove(&*self.fs, &self.dir, self.durable).map_err(io_error(&self.dir))?;
         }
@@ -487,7 +558,7 @@ impl ConsumerStore for FileConsumerStore {
         self.core.as_ref().is_some_and(|core| self.has_file || core.has_state())
     }
 
-    /// Writes the changed state. If that fails, the store stays open.
+    /// Writes and syncs the changed state. If that fails, the store stays open.
     fn stop(&mut self) -> Result<(), StoreError> {
         if self.core.is_some() {
             self.flush()?;
@@ -551,6 +622,11 @@ pub fn set_state_aside(fs: &dyn Fs, stream_dir: &Path, consumer: &str) -> io::Re
     fs.rename(&dir.join(layout::CONSUMER_STATE), &aside)?;
     fs.sync_dir(&dir)?;
     Ok(aside)
+}
+
+/// Whether [`set_state_aside`] has been called for a consumer.
+pub(crate) fn has_state_aside(fs: &dyn Fs, stream_dir: &Path, consumer: &str) -> bool {
+    fs.metadata(&layout::consumer(stream_dir, consumer).join(DAMAGED_STATE)).is_ok()
 }
 
 fn remove_all(fs: &dyn Fs, dir: &Path) -> io::Result<()> {

@@ -208,10 +208,10 @@ fn a_consumer_that_was_made_unsynced_lasts_after_its_sync() {
         let (fs, keys) = (disk(), keys.as_ref());
         let mut store =
             FileConsumerStore::open_unsynced(place(&fs, keys, false), &info("new")).unwrap();
-        assert!(store.is_unsynced());
+        assert!(store.has_work());
         assert_eq!(description(&fs.kill(), keys), "new");
-        store.sync_creation().unwrap();
-        assert!(!store.is_unsynced());
+        store.take_syncs().run(&fs).unwrap();
+        assert!(!store.has_work());
         for seed in 0..12 {
             let after = fs.crash(seed);
             open(&after, keys).unwrap();
@@ -242,7 +242,7 @@ fn a_crash_while_it_is_written_leaves_the_old_state_or_the_new() {
 }
 
 #[test]
-fn without_durability_a_crash_is_told_or_harmless() {
+fn without_durability_a_crash_leaves_the_old_state_or_the_new_too() {
     for keys in rings() {
         let keys = keys.as_ref();
         let before = || {
@@ -258,7 +258,7 @@ fn without_durability_a_crash_is_told_or_harmless() {
             let _ = store.flush();
         };
         act(&sound);
-        let (mut old, mut new, mut told) = (0, 0, 0);
+        let (mut old, mut new) = (0, 0);
         for n in 1..=sound.operations() - from + 1 {
             let fs = before();
             fs.fail_at(n, Fault::Freeze);
@@ -271,12 +271,11 @@ fn without_durability_a_crash_is_told_or_harmless() {
                         assert_eq!(delivered(&found), 40);
                         old += 1;
                     }
-                    Err(OpenError::Consumer(_)) => told += 1,
                     Err(e) => panic!("{e}"),
                 }
             }
         }
-        assert!(old > 0 && new > 0 && told > 0, "{old} {new} {told}");
+        assert!(old > 0 && new > 0, "{old} {new}");
     }
 }
 

@@ -3,10 +3,12 @@
 
 use super::crypt::{AssetKey, KeyRing};
 use super::files::{self, FileError};
-use super::{journal, layout};
+use super::journal::{self, Journal, Replayed};
+use super::layout;
 use crate::base::fs::Fs;
 use crate::model::{ConsumerState, FileConsumerInfo};
 use crate::store::consumer::codec::{self, DecodeError};
+use crate::store::consumer::core::validate;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +21,8 @@ pub struct Consumer {
     pub info: Result<FileConsumerInfo, ConsumerError>,
     /// Its `o.dat` with the changes in `o.log`; an empty state if there is none.
     pub state: Result<ConsumerState, ConsumerError>,
+    /// The offset from which `o.log` is torn or damaged, and does not count.
+    pub journal_damage: Option<u64>,
     /// Whether `meta.sum` exists and is right.
     pub sum_matches: bool,
 }
@@ -107,42 +111,61 @@ pub fn consumer(
         }
         Ok(info)
     });
-    let state = state(fs, dir, key.as_ref());
-    Consumer { name: name.to_owned(), info, state, sum_matches }
+    let found = state(fs, dir, key.as_ref());
+    let journal_damage = found.as_ref().ok().and_then(|(_, damage)| *damage);
+    let state = found.map(|(state, _)| state);
+    Consumer { name: name.to_owned(), info, state, journal_damage, sum_matches }
 }
 
-/// Reads a consumer's state. `key` is `None` if it is unknown, and `Some(None)` if the consumer is
-/// not encrypted.
+/// Reads a consumer's state, and finds the damage in its journal. `key` is `None` if it is unknown,
+/// and `Some(None)` if the consumer is not encrypted.
 fn state(
     fs: &dyn Fs,
     dir: &Path,
     key: Option<&Option<AssetKey>>,
-) -> Result<ConsumerState, ConsumerError> {
+) -> Result<(ConsumerState, Option<u64>), ConsumerError> {
     let path = dir.join(layout::CONSUMER_STATE);
     let Some(file) = files::read_if_there(fs, &path)? else {
-        return Ok(ConsumerState::default());
+        return Ok(Default::default());
     };
     match decode_state(fs, dir, &file, key.and_then(Option::as_ref)) {
         Err(ConsumerError::State { .. }) if key.is_none() && !file.is_empty() => {
             Err(ConsumerError::Sealed(path))
         }
-        decoded => decoded.map(|(state, _)| state),
+        decoded => decoded.map(|found| (found.state, found.journal_damage)),
     }
 }
 
-/// The state in `file`, the `o.dat` of the consumer in `dir`, after the changes in its journal. Also
-/// returns whether there were any.
+/// A state file with its journal.
+pub(super) struct Decoded {
+    /// The state after the changes in the journal.
+    pub state: ConsumerState,
+    /// The sound part of the journal.
+    pub journal: Journal,
+    /// See [`Consumer::journal_damage`].
+    pub journal_damage: Option<u64>,
+    /// Upstream's files have none.
+    pub has_checksum: bool,
+}
+
+/// Decodes `file`, the `o.dat` of the consumer in `dir`.
 pub(super) fn decode_state(
     fs: &dyn Fs,
     dir: &Path,
     file: &[u8],
     key: Option<&AssetKey>,
-) -> Result<(ConsumerState, bool), ConsumerError> {
+) -> Result<Decoded, ConsumerError> {
     let path = || dir.join(layout::CONSUMER_STATE);
+    let damaged = |source| ConsumerError::State { path: path(), source };
     let opened = key.map(|key| key.unseal(file)).transpose();
     let opened = opened.map_err(|source| FileError::Crypt { path: path(), source })?;
-    let mut state = codec::decode_file(opened.as_deref().unwrap_or(file))
-        .map_err(|source| ConsumerError::State { path: path(), source })?;
-    let has_journal = journal::replay(fs, dir, file, key, &mut state)?;
-    Ok((state, has_journal))
+    let content = opened.as_deref().unwrap_or(file);
+    let mut state = codec::decode_file(content).map_err(damaged)?;
+    let Replayed { journal, has_rest } = journal::replay(fs, dir, file, key, &mut state)?;
+    // Without a checksum, damage may only show as a state that contradicts itself.
+    validate(&state).map_err(|_| damaged(DecodeError::Corrupt))?;
+    let has_checksum = codec::matches_checksum(content).is_some();
+    // A server that knows no journal leaves the last one behind.
+    let is_damaged = has_rest && (has_checksum || journal.has_records());
+    Ok(Decoded { state, journal_damage: is_damaged.then(|| journal.len()), journal, has_checksum })
 }

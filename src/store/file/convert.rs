@@ -164,9 +164,9 @@ impl Converter<'_> {
             };
             // The journal belongs to the old file, so its changes go into the new one.
             if let Ok(mut whole) = codec::decode_file(&opened)
-                && journal::replay(fs, dir, file, old, &mut whole)?
+                && journal::replay(fs, dir, file, old, &mut whole)?.journal.has_records()
             {
-                opened = codec::encode(&whole, 0);
+                opened = codec::encode_file(&whole);
             }
             Ok(Some(new.seal(&opened, entropy)))
         })?;

@@ -7,7 +7,7 @@
 //! The hash covers the changes and the hash before it. The first record's covers the bytes of
 //! `o.dat`, so a journal applies to no other file. Upstream and older releases ignore the journal,
 //! and may write a state of their own. Even an equal one has other bytes, since a journal only
-//! begins on a state from `codec::encode_marked`.
+//! begins on a file with a checksum.
 //!
 //! A journal ends at the first record that is torn or damaged. That leaves a state that the consumer
 //! once had.
@@ -36,7 +36,7 @@ pub struct Journal {
     last: [u8; HASH_LEN],
     len: u64,
     len_max: u64,
-    /// Open from the first record on.
+    /// Open from the first append on.
     file: Option<Box<dyn File>>,
 }
 
@@ -46,6 +46,16 @@ impl Journal {
         let hash = KeyedHash::named(layout::CONSUMER_JOURNAL);
         let len_max = LEN_MIN.max(state_file.len() as u64 * LEN_FACTOR);
         Self { last: hash.sum(&[state_file]), hash, len: 0, len_max, file: None }
+    }
+
+    /// Its length, bytes.
+    pub fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Whether it has changes for its state file.
+    pub fn has_records(&self) -> bool {
+        self.len > 0
     }
 
     /// Whether it is time to write the whole state instead.
@@ -65,14 +75,21 @@ impl Journal {
         body: &[u8],
         durable: bool,
     ) -> io::Result<()> {
-        let (sum, is_new) = (self.hash.sum(&[&self.last, body]), self.len == 0);
+        let (sum, is_new) = (self.hash.sum(&[&self.last, body]), self.file.is_none());
         let mut record = Vec::with_capacity(body.len() + 2 * HASH_LEN);
         put_bytes(&mut record, body);
         record.extend_from_slice(&sum);
-        let mode = OpenMode { write: true, create: true, truncate: true, ..OpenMode::default() };
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(fs.open(&dir.join(layout::CONSUMER_JOURNAL), mode)?),
+            none => {
+                let mode = OpenMode { write: true, create: true, ..OpenMode::default() };
+                let file = fs.open(&dir.join(layout::CONSUMER_JOURNAL), mode)?;
+                // What follows the last sound record must not count again.
+                if file.len()? > self.len {
+                    file.set_len(self.len)?;
+                }
+                none.insert(file)
+            }
         };
         file.write_at(&record, self.len)?;
         if durable {
@@ -85,22 +102,39 @@ impl Journal {
         Ok(())
     }
 
-    /// Reads the record that follows, if it is sound.
-    fn read(&mut self, cursor: &mut Cursor<'_>, key: Option<&AssetKey>) -> Option<Changes> {
-        let (body, sum) = (cursor.prefixed()?, cursor.array::<HASH_LEN>()?);
+    /// Reads the record that follows in `file`, if it is sound.
+    fn read(&mut self, file: &[u8], key: Option<&AssetKey>) -> Option<Changes> {
+        let mut cursor = Cursor::new(file.get(usize::try_from(self.len).ok()?..)?);
+        let (body, sum) = next_record(&mut cursor)?;
         if sum != self.hash.sum(&[&self.last, body]) {
             return None;
         }
-        self.last = sum;
-        match key {
-            Some(key) => Changes::decode(&key.unseal(body).ok()?),
-            None => Changes::decode(body),
-        }
+        let changes = decode(body, key)?;
+        (self.last, self.len) = (sum, (file.len() - cursor.rest().len()) as u64);
+        Some(changes)
     }
 }
 
-/// Applies the journal in `dir` to `state`, which was read from `state_file`. Returns whether it had
-/// changes for that file.
+fn next_record<'a>(cursor: &mut Cursor<'a>) -> Option<(&'a [u8], [u8; HASH_LEN])> {
+    Some((cursor.prefixed()?, cursor.array()?))
+}
+
+fn decode(body: &[u8], key: Option<&AssetKey>) -> Option<Changes> {
+    match key {
+        Some(key) => Changes::decode(&key.unseal(body).ok()?),
+        None => Changes::decode(body),
+    }
+}
+
+/// A journal that was read.
+pub struct Replayed {
+    /// Its sound records.
+    pub journal: Journal,
+    /// Whether it goes on with records that are torn or damaged, or belong to another state file.
+    pub has_rest: bool,
+}
+
+/// Applies the journal in `dir` to `state`, which was read from `state_file`.
 ///
 /// # Errors
 ///
@@ -111,17 +145,22 @@ pub fn replay(
     state_file: &[u8],
     key: Option<&AssetKey>,
     state: &mut ConsumerState,
-) -> Result<bool, FileError> {
-    let Some(file) = files::read_if_there(fs, &dir.join(layout::CONSUMER_JOURNAL))? else {
-        return Ok(false);
-    };
-    let (mut journal, mut cursor) = (Journal::after(state_file), Cursor::new(&file));
-    let mut applies = false;
-    while let Some(changes) = journal.read(&mut cursor, key) {
+) -> Result<Replayed, FileError> {
+    let file = files::read_if_there(fs, &dir.join(layout::CONSUMER_JOURNAL))?.unwrap_or_default();
+    let mut journal = Journal::after(state_file);
+    while let Some(changes) = journal.read(&file, key) {
         changes.apply(state);
-        applies = true;
     }
-    Ok(applies)
+    // A crash may leave a journal beside the state file that it was folded into.
+    let is_folded = || {
+        let mut cursor = Cursor::new(&file);
+        let last = std::iter::from_fn(|| next_record(&mut cursor)).last();
+        last.and_then(|(body, _)| decode(body, key)).is_some_and(|last| {
+            (last.delivered, last.ack_floor) == (state.delivered, state.ack_floor)
+        })
+    };
+    let has_rest = journal.len < file.len() as u64 && (journal.has_records() || !is_folded());
+    Ok(Replayed { journal, has_rest })
 }
 
 /// Removes the journal in `dir`, if there is one.

@@ -38,7 +38,7 @@ fn replace_state(store: &mut FileConsumerStore, state: &ConsumerState) -> Result
     store.flush()
 }
 
-/// A consumer with `state(pending, acked)`, whose state file has the first acknowledgement.
+/// A consumer with `state(pending, acked)`, whose state file has no acknowledgement.
 fn made(fs: &CrashFs, keys: Option<&KeyRing>, pending: u64, acked: u64) -> FileConsumerStore {
     let mut store = open(fs, keys).unwrap();
     replace_state(&mut store, &state(pending, 0)).unwrap();
@@ -89,19 +89,15 @@ fn the_bytes_of_an_acknowledgement_do_not_grow_with_the_state() {
 }
 
 #[test]
-fn the_state_file_is_whole_after_a_stop_or_a_step_back_or_if_it_is_small() {
+fn the_state_file_is_whole_after_a_stop_or_a_step_back() {
     let fs = disk();
-    let mut store = made(&fs, None, 2_000, 3);
-    store.settle(&ack(2_000, 4)).unwrap();
-    assert_eq!(in_state_file(&fs), state(2_000, 1));
+    let mut store = made(&fs, None, 2_000, 4);
+    assert_eq!((in_state_file(&fs), store.foldable()), (state(2_000, 0), None));
     store.stop().unwrap();
     assert_eq!((in_state_file(&fs), len(&fs, JOURNAL)), (state(2_000, 4), 0));
 
     let mut store = made(&fs, None, 3, 3);
-    store.settle(&ack(3, 4)).unwrap();
-    assert_eq!((in_state_file(&fs), len(&fs, JOURNAL)), (state(3, 4), 0));
-
-    let mut store = made(&fs, None, 3, 3);
+    store.flush().unwrap();
     let back = Changes { delivered: state(3, 3).delivered, ..Changes::default() };
     store.append(&back).unwrap();
     assert_eq!(in_state_file(&fs).ack_floor.stream_seq, 0);
@@ -115,7 +111,7 @@ fn a_crash_at_any_operation_loses_nothing_that_was_written() {
         let act = |fs: &CrashFs| {
             let Ok(mut store) = open_as(fs, keys, durable) else { return 3 };
             let write = |seq: &u64| match seq {
-                7 => store.settle(&ack(3, 7)).is_ok(),
+                7 => store.append(&ack(3, 7)).and_then(|()| store.flush()).is_ok(),
                 _ => store.append(&ack(3, *seq)).is_ok(),
             };
             (4..=10).take_while(write).last().unwrap_or(3)
@@ -127,11 +123,12 @@ fn a_crash_at_any_operation_loses_nothing_that_was_written() {
             let written = act(&fs);
             assert!((written..=written + 1).contains(&acked(&fs.kill(), keys)), "{n}");
             for after in (0..6).map(|seed| fs.crash(seed)) {
-                if durable {
-                    assert!(acked(&after, keys) >= written, "{n}");
-                } else if open(&after.kill(), keys).is_ok() {
-                    assert!(acked(&after, keys) <= written + 1, "{n}");
-                }
+                let synced = match written {
+                    _ if durable => written,
+                    7.. => 7,
+                    _ => 3,
+                };
+                assert!((synced..=written + 1).contains(&acked(&after, keys)), "{n}");
             }
             if written == 10 {
                 break;
@@ -158,7 +155,7 @@ fn changes_that_were_not_written_are_written_with_the_next() {
 #[test]
 fn a_journal_does_not_apply_to_a_state_that_another_server_wrote() {
     // The first of these is the state on which the journal began.
-    for seq in [1, 0, 2, 9] {
+    for seq in [0, 1, 2, 9] {
         let fs = disk();
         made(&fs, None, 3, 4);
         fs.write(Path::new(STATE), &codec::encode(&state(3, seq), 9 * SECOND_NS), 0).unwrap();
@@ -200,4 +197,39 @@ fn a_journal_is_sealed_and_outlasts_a_change_of_the_key() {
             }
         }
     }
+}
+
+#[test]
+fn a_journal_goes_on_after_a_restart_and_after_its_torn_end() {
+    let fs = disk();
+    made(&fs, None, 3, 4);
+    fs.truncate(Path::new(JOURNAL), len(&fs, JOURNAL) - 1).unwrap();
+    let damage = || consumers::consumer(&fs, Path::new(FOLDER), "S", "C", None).journal_damage;
+    assert!(damage().is_some());
+    open_as(&fs, None, false).unwrap().save(&state(3, 6)).unwrap();
+    assert_eq!((in_state_file(&fs), damage(), acked(&fs, None)), (state(3, 0), None, 6));
+}
+
+#[test]
+fn a_journal_goes_on_if_there_is_no_room_for_a_fold() {
+    let fs = disk();
+    made(&fs, None, 3, 3);
+    let mut store = open_as(&fs, None, false).unwrap();
+    store.append(&ack(3, 4)).unwrap();
+    fs.fail_at(2, Fault::NoSpace);
+    assert!(store.flush().is_err());
+    assert!((0..8).all(|seed| acked(&fs.crash(seed), None) == 4));
+    store.append(&ack(3, 5)).unwrap();
+    assert_eq!((in_state_file(&fs), acked(&fs, None)), (state(3, 0), 5));
+}
+
+#[test]
+fn a_journal_that_was_folded_is_no_damage() {
+    let fs = disk();
+    let mut store = made(&fs, None, 3, 4);
+    let journal = fs.read(Path::new(JOURNAL)).unwrap();
+    store.flush().unwrap();
+    fs.write(Path::new(JOURNAL), &journal, 0).unwrap();
+    assert_eq!(consumers::consumer(&fs, Path::new(FOLDER), "S", "C", None).journal_damage, None);
+    assert_eq!(acked(&fs, None), 4);
 }

@@ -11,6 +11,7 @@
 //! | [`subjects`] | how many messages each subject has, and where the first and last are |
 //! | [`index`] | `index.db`, the last written state of a stream |
 //! | [`layout`] | the names of files |
+//! | `spelling` | names that a disk takes for the same |
 //! | [`files`] | reads and verifies the files of a stream and its consumers |
 //! | [`recover`] | reads the state of a stream from its directory |
 //! | [`repair`] | repairs the damage that recovery found |
@@ -24,12 +25,14 @@
 //! | [`convert`] | converts a directory to the configured key and cipher |
 //! | [`consumer_store`] | the directory of a running consumer |
 //! | `journal` | the changes of a consumer's state since it was written whole |
+//! | `consumer_syncs` | syncs the consumers of a server, in rounds |
 
 pub mod adopt;
 pub mod block;
 pub mod build;
 pub mod compress;
 pub mod consumer_store;
+pub(crate) mod consumer_syncs;
 pub mod consumers;
 pub mod convert;
 pub mod crypt;
@@ -45,6 +48,7 @@ pub mod replace;
 pub mod restore;
 mod scan;
 pub mod snapshot;
+pub(crate) mod spelling;
 pub(crate) mod staged;
 pub mod state;
 pub mod store;

@@ -26,8 +26,6 @@ pub enum Task {
     Flush,
     /// Sync the store.
     Sync,
-    /// Sync the folders of new consumers.
-    SyncConsumers,
     /// Write the index and compact the files.
     Upkeep,
     /// Compact the files, because there is space to reclaim.
@@ -36,7 +34,7 @@ pub enum Task {
     Waiting,
 }
 
-const TASKS: usize = 10;
+const TASKS: usize = 9;
 
 /// The least time between two runs of the timer, which takes the lock from publishers.
 const PAUSE_NS: i64 = 50_000_000;
@@ -109,21 +107,7 @@ impl Timed for Stream {
 
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
         let mut wants_upkeep = None;
-        let has_new_consumers = {
-            let deadlines = &mut self.lock().ingest.task_deadlines;
-            deadlines.called(now);
-            deadlines.take(Task::SyncConsumers, self.ctx.now_ns())
-        };
-        if has_new_consumers {
-            let stream = self.clone();
-            self.spawn_blocking(move || {
-                let names = std::mem::take(&mut stream.consumers.lock().unsynced);
-                names
-                    .iter()
-                    .filter_map(|name| stream.attached(name))
-                    .for_each(|it| it.sync_creation());
-            });
-        }
+        self.lock().ingest.task_deadlines.called(now);
         self.turn(posts, |turn| wants_upkeep = turn.run_due());
         if let Some(task) = wants_upkeep {
             upkeep::begin(&self, task);
@@ -132,21 +116,6 @@ impl Timed for Stream {
 }
 
 impl Stream {
-    /// Has a new consumer synced after `sync_interval`. The kernel has mostly written it by then,
-    /// and one that has ended meanwhile costs nothing.
-    pub fn sync_consumer_later(self: &Arc<Self>, name: &str) {
-        self.consumers.lock().unsynced.insert(name.into());
-        let interval = self.ctx.options.load().sync_interval.as_nanos();
-        let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
-        let at = {
-            let deadlines = &mut self.lock().ingest.task_deadlines;
-            let due_ns = now_ns.saturating_add(i64::try_from(interval).unwrap_or(i64::MAX));
-            deadlines.plan(Task::SyncConsumers, due_ns);
-            deadlines.arm(now, now_ns)
-        };
-        at.into_iter().for_each(|at| self.arm(at));
-    }
-
     /// Sets the timer for the earliest deadline.
     pub(super) fn arm(self: &Arc<Self>, Timer { at, old }: Timer) {
         let own: Weak<dyn Timed> = Arc::<Self>::downgrade(self) as _;

@@ -174,7 +174,7 @@ pub fn restore(
     if is_archive {
         entries(place, info, meter, now_ns, archive::Reader::new(input))
     } else {
-        tar_files::restore(place, info, meter, now_ns, tar::Reader::new(input), |rest| {
+        tar_files::restore(place, info, meter, tar::Reader::new(input), |rest| {
             // The archive is complete, whatever happens to the input after its end.
             let _ = io::copy(&mut rest.into_inner().1.into_inner(), &mut io::sink());
         })
@@ -235,7 +235,7 @@ fn entries<R: BufRead>(
         }
         meter.check_consumer(&mut info, &position)?;
         position.clamp_to(state.last_seq);
-        builder.add_consumer(&info, Some(&codec::encode(&position, now_ns)))?;
+        builder.add_consumer(&info, Some(&codec::encode_file(&position)))?;
         consumers.insert(info.name.clone(), info);
     }
     messages(&mut archive, &mut builder, info, meter, now_ns, &state)?;

@@ -105,7 +105,6 @@ pub(super) fn restore<R: Read>(
     place: Place<'_>,
     info: &FileStreamInfo,
     meter: &mut Meter<'_>,
-    now_ns: i64,
     mut tar: tar::Reader<R>,
     drain: impl FnOnce(R),
 ) -> Result<Restored, RestoreError> {
@@ -227,7 +226,7 @@ pub(super) fn restore<R: Read>(
     copy(&found, fs, keys, &mut builder, meter)?;
     drop(staged);
     for mut consumer in ahead {
-        consumer.clamp_to(builder.last_seq(), now_ns)?;
+        consumer.clamp_to(builder.last_seq())?;
         restored.consumers.push(consumer.add_to(&mut builder)?);
     }
     builder.finish()?;
@@ -337,11 +336,11 @@ struct Admitted {
 }
 
 impl Admitted {
-    fn clamp_to(&mut self, last_seq: u64, now_ns: i64) -> Result<(), RestoreError> {
+    fn clamp_to(&mut self, last_seq: u64) -> Result<(), RestoreError> {
         if let Some(file) = self.state.as_mut().filter(|_| self.last_seq > last_seq) {
             let mut state = decode_state(&self.info.name, file)?;
             state.clamp_to(last_seq);
-            *file = codec::encode(&state, now_ns);
+            *file = codec::encode_file(&state);
         }
         Ok(())
     }

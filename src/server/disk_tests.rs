@@ -1,0 +1,306 @@
+//! Tests whole servers on simulated disks that lose power, are damaged, or ignore case.
+
+use super::tests::{connect, read_to, start};
+use super::*;
+use crate::base::fs::{CrashFs, File, Fs, MemFs, Metadata, OpenMode, SCRATCH};
+use crate::base::net::Stream;
+use crate::logging::Target;
+use serde_json::{Value, json};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const SINGLE: &str = "listen: 1000, jetstream { store_dir: /d }";
+const STREAMS: &str = "/d/jetstream/$G/streams";
+
+/// A server with a client.
+struct Node {
+    env: Env,
+    server: Server,
+    client: Stream,
+}
+
+impl Node {
+    async fn start(env: Env, config: &str) -> Self {
+        let server = start(&env, config, Target::None).await;
+        let client = connect(&env, &server).await;
+        client.write_all(b"CONNECT {\"verbose\":false}\r\nSUB r 1\r\n").await.unwrap();
+        Self { env, server, client }
+    }
+
+    async fn single(fs: impl Fs + 'static) -> Self {
+        Self::start(Env::simulated_on(7, Arc::new(fs)), SINGLE).await
+    }
+
+    /// The reply subject and the payload of the answer, if one comes.
+    async fn request(&self, subject: &str, body: &str) -> Option<(String, Value)> {
+        let request = format!("PUB {subject} r {}\r\n{body}\r\n", body.len());
+        self.client.write_all(request.as_bytes()).await.unwrap();
+        let answer = read_to(&self.client, "}\r\n");
+        let answer = self.env.clock().timeout(Duration::from_secs(20), answer).await?;
+        let mut lines = answer.lines().rev();
+        let payload = serde_json::from_str(lines.next()?).ok()?;
+        Some((lines.next()?.split(' ').nth(3)?.to_owned(), payload))
+    }
+
+    async fn api(&self, subject: &str, body: &Value) -> Value {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        self.request(&format!("$JS.API.{subject}"), &body).await.unwrap_or_default().1
+    }
+
+    /// Returns whether the stream was created.
+    async fn stream(&self, name: &str, mut config: Value) -> bool {
+        config["name"] = name.into();
+        self.api(&format!("STREAM.CREATE.{name}"), &config).await["config"].is_object()
+    }
+
+    /// Returns whether the consumer was created.
+    async fn consumer(&self, stream: &str, name: &str, mut config: Value) -> bool {
+        (config["durable_name"], config["ack_policy"]) = (name.into(), "explicit".into());
+        let request = json!({"stream_name": stream, "config": config});
+        self.api(&format!("CONSUMER.CREATE.{stream}.{name}"), &request).await["config"].is_object()
+    }
+
+    async fn publish(&self, stream: &str) {
+        assert!(self.request(stream, "{}").await.unwrap().1["seq"].is_number());
+    }
+
+    /// Takes a message, and acknowledges it without a confirmation.
+    async fn work(&self, stream: &str, consumer: &str) {
+        let next = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");
+        let (ack, _) = self.request(&next, "1").await.unwrap();
+        self.client.write_all(format!("PUB {ack} 0\r\n\r\n").as_bytes()).await.unwrap();
+    }
+
+    async fn info(&self, stream: &str, consumer: &str) -> Value {
+        self.api(&format!("CONSUMER.INFO.{stream}.{consumer}"), &Value::Null).await
+    }
+
+    async fn pass(&self, millis: u64) {
+        self.env.clock().sleep(Duration::from_millis(millis)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_cut_takes_about_a_second_of_each_consumer() {
+    let (fs, names) = (CrashFs::default(), Vec::from_iter((0..20).map(|n| format!("c{n}"))));
+    let node = Node::single(fs.clone()).await;
+    assert!(node.stream("S", json!({})).await);
+    for name in &names {
+        assert!(node.consumer("S", name, json!({})).await);
+    }
+    // Four steps take 1.2 seconds.
+    let mut cuts = Vec::new();
+    for step in 0..14_u64 {
+        cuts.extend(step.checked_sub(4).map(|floor| (floor + 1, fs.crash(step))));
+        node.publish("S").await;
+        for name in &names {
+            node.work("S", name).await;
+        }
+        node.pass(300).await;
+    }
+    for (floor, disk) in cuts {
+        let after = Node::single(disk).await;
+        for name in &names {
+            let info = after.info("S", name).await;
+            assert!(info["ack_floor"]["stream_seq"].as_u64() >= Some(floor), "{floor}: {info}");
+        }
+        after.server.shutdown().await;
+    }
+    node.pass(2_000).await;
+    let before = fs.kill();
+    node.pass(5_000).await;
+    assert!(fs.holds_the_same(&before), "idle consumers write nothing");
+    node.server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_creation_and_the_deletion_of_a_consumer_are_synced_within_a_second() {
+    let fs = CrashFs::default();
+    let node = Node::single(fs.clone()).await;
+    assert!(node.stream("S", json!({})).await && node.consumer("S", "C", json!({})).await);
+    for exists in [true, false] {
+        node.pass(1_100).await;
+        for seed in 0..8 {
+            let disk = fs.crash(seed);
+            assert_eq!(disk.metadata(&Path::new(STREAMS).join("S/obs/C")).is_ok(), exists);
+            let after = Node::single(disk).await;
+            assert_eq!(after.info("S", "C").await["name"] == "C", exists);
+            after.server.shutdown().await;
+        }
+        node.api("CONSUMER.DELETE.S.C", &Value::Null).await;
+    }
+    node.server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_state_skips_no_job() {
+    for (policy, waiting) in [("all", 5), ("new", 4), ("last", 5)] {
+        let fs = CrashFs::default();
+        let node = Node::single(fs.clone()).await;
+        assert!(node.stream("S", json!({})).await);
+        node.publish("S").await;
+        node.pass(10).await;
+        assert!(node.consumer("S", "C", json!({"deliver_policy": policy})).await);
+        for _ in 0..4 {
+            node.publish("S").await;
+        }
+        node.work("S", "C").await;
+        node.pass(10).await;
+        node.server.shutdown().await;
+        // The last delivery moves ahead by four messages.
+        fs.flip_bit(&Path::new(STREAMS).join("S/obs/C/o.dat"), 5 * 8 + 2).unwrap();
+        let after = Node::single(fs).await;
+        assert_eq!(after.info("S", "C").await["num_pending"], waiting, "{policy}");
+        after.server.shutdown().await;
+    }
+}
+
+/// A disk that ignores case. Most list names as they were created, some in lower case.
+#[derive(Default)]
+struct Caseless {
+    fs: MemFs,
+    lists_lower_case: bool,
+}
+
+impl Caseless {
+    fn new(lists_lower_case: bool) -> Self {
+        let disk = Self { lists_lower_case, ..Self::default() };
+        // Only a real disk's lock creates it.
+        disk.create_dir_all(&Path::new("/d/jetstream").join(SCRATCH)).unwrap();
+        disk
+    }
+
+    fn stored(&self, path: &Path) -> PathBuf {
+        if self.lists_lower_case {
+            return path.to_string_lossy().to_lowercase().into();
+        }
+        path.iter().fold(PathBuf::new(), |dir, name| {
+            let is_it =
+                |path: &PathBuf| path.file_name().is_some_and(|it| it.eq_ignore_ascii_case(name));
+            let found = self.fs.read_dir(&dir).unwrap_or_default().into_iter().find(is_it);
+            found.unwrap_or_else(|| dir.join(name))
+        })
+    }
+}
+
+macro_rules! by_stored_path {
+    ($($name:ident($($arg:ident: $kind:ty),*) -> $result:ty;)*) => {
+        $(fn $name(&self, path: &Path $(, $arg: $kind)*) -> io::Result<$result> {
+            self.fs.$name(&self.stored(path) $(, $arg)*)
+        })*
+    };
+}
+
+impl Fs for Caseless {
+    by_stored_path! {
+        open(mode: OpenMode) -> Box<dyn File>;
+        metadata() -> Metadata;
+        create_dir_all() -> ();
+        remove_file() -> ();
+        remove_dir() -> ();
+        remove_dir_all() -> ();
+        sync_dir() -> ();
+    }
+
+    fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        let found = self.fs.read_dir(&self.stored(path))?;
+        Ok(found.iter().map(|inner| path.join(inner.file_name().unwrap())).collect())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.fs.rename(&self.stored(from), &self.stored(to))
+    }
+}
+
+/// Creates a stream and a consumer, and tries all that could touch them under their other names.
+async fn try_other_case(nodes: &[Node], [own, other]: [&str; 2]) {
+    let (node, replicas) = (&nodes[0], json!({"num_replicas": nodes.len()}));
+    assert!(node.stream(own, replicas.clone()).await && node.consumer(own, own, json!({})).await);
+    node.publish(own).await;
+    node.work(own, own).await;
+    node.pass(3_000).await;
+    let files = || {
+        let (stream, consumer) = (Path::new(STREAMS).join(own), Path::new("obs").join(own));
+        let names = ["meta.inf", "identity.idx", "msgs/1.blk", "o.dat"];
+        let paths = names.map(|name| [stream.join(name), stream.join(&consumer).join(name)]);
+        let read = |node: &Node| {
+            Vec::from_iter(paths.as_flattened().iter().map(|it| node.env.fs().read(it).ok()))
+        };
+        Vec::from_iter(nodes.iter().map(read))
+    };
+    let before = files();
+    assert!(!node.stream(other, replicas).await);
+    assert!(!node.consumer(own, other, json!({})).await);
+    // The first member's failure is answered; that of the second would hit a successor.
+    node.pass(3_000).await;
+    // Those in memory need no folder.
+    assert!(node.consumer(own, other, json!({"mem_storage": true})).await);
+    assert_eq!(node.info(own, other).await["num_pending"], 1);
+    assert!(node.stream(other, json!({"storage": "memory", "num_replicas": nodes.len()})).await);
+    assert!(node.consumer(other, own, json!({})).await);
+    for deletion in [format!("CONSUMER.DELETE.{own}.{other}"), format!("STREAM.DELETE.{other}")] {
+        assert_eq!(node.api(&deletion, &Value::Null).await["success"], true);
+        assert!(node.api(&deletion, &Value::Null).await["error"].is_object());
+    }
+    node.pass(3_000).await;
+    assert!(files() == before);
+    assert_eq!(node.info(own, own).await["ack_floor"]["stream_seq"], 1);
+}
+
+const PAIRS: [[&str; 2]; 2] = [["orders", "ORDERS"], ["Jobs", "jobs"]];
+
+#[tokio::test(start_paused = true)]
+async fn names_in_another_case_touch_nothing_on_a_single_server() {
+    for lists_lower_case in [false, true] {
+        let node = [Node::single(Caseless::new(lists_lower_case)).await];
+        for names in PAIRS {
+            try_other_case(&node, names).await;
+        }
+        node[0].server.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_in_another_case_touch_nothing_in_a_cluster() {
+    for lists_lower_case in [false, true] {
+        let (net, mut nodes) = (Env::simulated(7), Vec::new());
+        for n in 1..=2 {
+            let config = format!(
+                "server_name: n{n}, listen: 100{n}, jetstream {{ store_dir: /d }}\n\
+                 cluster {{ name: C, listen: 200{n}, routes: [\"nats://127.0.0.1:2001\", \"nats://127.0.0.1:2002\"] }}"
+            );
+            let env = net.neighbour(Arc::new(Caseless::new(lists_lower_case)));
+            nodes.push(Node::start(env, &config).await);
+        }
+        while !nodes[0].api("STREAM.NAMES", &Value::Null).await["error"].is_null()
+            || nodes[0].api("INFO", &Value::Null).await["streams"] != 0
+        {
+            nodes[0].pass(500).await;
+        }
+        for names in PAIRS {
+            try_other_case(&nodes, names).await;
+        }
+        for node in nodes {
+            node.server.shutdown().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_account_in_another_case_gets_no_folder() {
+    for lists_lower_case in [false, true] {
+        let env = Env::simulated_on(7, Arc::new(Caseless::new(lists_lower_case)));
+        let old = Path::new("/d/jetstream/old/streams/S");
+        env.fs().create_dir_all(old).unwrap();
+        let config = format!("{SINGLE}, accounts {{ App {{ jetstream: on }} }}");
+        let server = start(&env, &config, Target::None).await;
+        let jetstream = server.0.jetstream.load_full().unwrap();
+        let fits =
+            |name| jetstream.check_account_limits(name, &Default::default(), 0, false).is_ok();
+        assert!(fits("App") && fits("old") && fits("new"));
+        assert!(!fits("APP") && !fits("app") && !fits("$sys") && !fits("App/STREAMS"));
+        assert_eq!(fits("OLD"), lists_lower_case);
+        server.shutdown().await;
+    }
+}
