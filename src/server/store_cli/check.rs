@@ -1,21 +1,23 @@
 //! `nats-server store check`.
 
 use super::find::{self, Found, Place};
+use super::logs::{self, CheckedLog};
 use super::{Args, DAMAGED, Keys, SOUND, UNREADABLE, report, unwritable};
 use crate::base::Env;
 use crate::base::fs::Fs;
 use crate::store::file::consumers::{self, Consumer, ConsumerError};
 use crate::store::file::crypt::CryptError;
 use crate::store::file::files::FileError;
+use crate::store::file::layout;
 use crate::store::file::recover::{self, Options, RecoverError, Recovered};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// After this long without changes, a stream counts as not being written to.
-const QUIET_NS: i64 = 2_000_000_000;
+pub(super) const QUIET_NS: i64 = 2_000_000_000;
 /// How long to wait before checking again, so that a server can finish its writes.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
 /// How often to check a stream that a server keeps changing.
 const LOOKS_MAX: usize = 25;
 
@@ -51,12 +53,21 @@ impl Checked {
     /// The files and offsets with damage.
     fn damaged_places(&self) -> Vec<(PathBuf, u64)> {
         let damage = self.stream.as_ref().map_or(&[][..], |found| &found.damage);
-        damage.iter().map(|damage| (damage.file.clone(), damage.offset)).collect()
+        let consumers = self.consumers.iter().flatten();
+        let journals =
+            consumers.filter_map(|it| Some((journal(&self.place, &it.name), it.journal_damage?)));
+        damage.iter().map(|damage| (damage.file.clone(), damage.offset)).chain(journals).collect()
     }
 }
 
+/// The path of a consumer's journal.
+fn journal(place: &Place, consumer: &str) -> PathBuf {
+    layout::consumer(&place.dir, consumer).join(layout::CONSUMER_JOURNAL)
+}
+
 fn status_of_consumer(consumer: &Consumer) -> u8 {
-    let sum = if consumer.sum_matches { SOUND } else { DAMAGED };
+    let sum =
+        if consumer.sum_matches && consumer.journal_damage.is_none() { SOUND } else { DAMAGED };
     let info = consumer.info.as_ref().err().map_or(SOUND, consumer_status);
     sum.max(info).max(consumer.state.as_ref().err().map_or(SOUND, consumer_status))
 }
@@ -93,22 +104,24 @@ pub(super) fn file_status(problem: &FileError) -> u8 {
 pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, String> {
     let keys = Keys::load(env, args)?;
     let dir = env.absolute(&args.dir).map_err(|e| format!("{}: {e}", args.dir))?;
-    let Found { streams, closed } = find::streams(env.fs(), &dir)?;
+    let Found { streams, logs, closed } = find::streams(env.fs(), &dir)?;
     let mut checked = Vec::with_capacity(streams.len());
     for (done, place) in streams.iter().enumerate() {
         progress(env, done, streams.len(), &place.stream);
         checked.extend(check(env, &keys, place)?);
     }
     progress(env, streams.len(), streams.len(), "");
+    let logs: Vec<_> = logs.iter().flat_map(|account| logs::check(env, &keys, account)).collect();
     let written = match args.is_set("json") {
-        true => report::json(&checked, &closed, out),
-        false => report::text(&checked, &closed, out),
+        true => report::json(&checked, &logs, &closed, out),
+        false => report::text(&checked, &logs, &closed, out),
     };
     match written {
         Err(e) if e.kind() != ErrorKind::BrokenPipe => return Err(unwritable(&e)),
         _ => {}
     }
-    let status = checked.iter().map(Checked::status).max().unwrap_or(SOUND);
+    let status = checked.iter().map(Checked::status).chain(logs.iter().map(CheckedLog::status));
+    let status = status.max().unwrap_or(SOUND);
     Ok(if closed.is_empty() { status } else { UNREADABLE })
 }
 
@@ -136,6 +149,11 @@ fn check(env: &Env, keys: &Keys, place: &Place) -> Result<Option<Checked>, Strin
             if let Ok(found) = &mut checked.stream {
                 found.damage.retain(|damage| seen.contains(&(damage.file.clone(), damage.offset)));
             }
+            for consumer in checked.consumers.iter_mut().flatten() {
+                consumer
+                    .journal_damage
+                    .take_if(|at| !seen.contains(&(journal(place, &consumer.name), *at)));
+            }
             return only(checked).map(Some);
         }
         seen = checked.damaged_places();
@@ -146,7 +164,7 @@ fn check(env: &Env, keys: &Keys, place: &Place) -> Result<Option<Checked>, Strin
 
 /// Whether a file, or anything in a folder, has changed after `since_ns`. What is removed meanwhile
 /// changes its folder, so the folder itself is asked last.
-fn has_changed(fs: &dyn Fs, path: &Path, since_ns: i64) -> io::Result<bool> {
+pub(super) fn has_changed(fs: &dyn Fs, path: &Path, since_ns: i64) -> io::Result<bool> {
     let inside = fs.read_dir(path).unwrap_or_default();
     let inside = inside.iter().any(|path| has_changed(fs, path, since_ns).unwrap_or(false));
     Ok(fs.metadata(path)?.modified_ns > since_ns || inside)

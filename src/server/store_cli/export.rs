@@ -1,14 +1,14 @@
 //! `store export`: gives each Raft group its folder again, after a server with a shared log was killed.
 
+use super::find::system_accounts;
 use super::{Args, Keys, SOUND, unwritable};
 use crate::base::Env;
-use crate::base::fs::{Fs, Sharing, reason};
+use crate::base::fs::{Sharing, reason};
 use crate::base::host::boot_id;
 use crate::raft::log::{Layout, LogError};
 use crate::store::file::files::FileError;
-use crate::store::file::layout::{self, GROUPS, SHARED_LOG};
-use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, String> {
@@ -48,18 +48,4 @@ fn refusal(error: LogError) -> String {
         }
         _ => error.to_string(),
     }
-}
-
-/// The folders at or below `dir` that have Raft logs. An account's name may have slashes.
-fn system_accounts(fs: &dyn Fs, dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let children = match fs.read_dir(dir) {
-        Err(e) if e.kind() == ErrorKind::NotADirectory => return Ok(Vec::new()),
-        children => children?,
-    };
-    if children.iter().any(|path| path.ends_with(GROUPS) || path.ends_with(SHARED_LOG)) {
-        return Ok(vec![dir.to_owned()]);
-    }
-    let nested =
-        children.iter().filter(|path| !layout::IN_ACCOUNT.iter().any(|own| path.ends_with(own)));
-    Ok(nested.map(|path| system_accounts(fs, path)).collect::<io::Result<Vec<_>>>()?.concat())
 }

@@ -1,6 +1,6 @@
-//! Finds the streams below a folder.
+//! Finds the streams and Raft logs below a folder.
 
-use crate::base::fs::{Fs, reason};
+use crate::base::fs::{Fs, SCRATCH, reason};
 use crate::store::file::layout;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -31,6 +31,8 @@ fn parent(path: &Path, levels: usize) -> &Path {
 pub(super) struct Found {
     /// The streams, by account and name.
     pub streams: Vec<Place>,
+    /// The folders of accounts that have Raft logs.
+    pub logs: Vec<PathBuf>,
     /// Folders that cannot be read, with the reason. They may contain streams.
     pub closed: Vec<(PathBuf, String)>,
 }
@@ -53,21 +55,36 @@ pub(super) fn streams(fs: &dyn Fs, dir: &Path) -> Result<Found, String> {
         return Ok(only(place(dir)));
     }
     let mut found = Found::default();
-    if is_dir(&dir.join(layout::STREAMS))? {
+    let has = |name: &str| fs.metadata(&dir.join(name)).is_ok();
+    let has_logs = has(layout::GROUPS) || has(layout::SHARED_LOG);
+    if has_logs || is_dir(&dir.join(layout::STREAMS))? {
+        found.logs.extend(has_logs.then(|| dir.to_owned()));
         account(fs, dir, &mut found);
         return Ok(found);
     }
     let root = dir.join("jetstream");
     let root = if is_dir(&root)? { root } else { dir.to_owned() };
-    let mut is_store = is_named(&root, "jetstream");
+    let (mut is_store, mut accounts) = (is_named(&root, "jetstream"), Vec::new());
     for child in fs.read_dir(&root).map_err(|e| problem(&root, &e))? {
+        if child.ends_with(SCRATCH) {
+            continue;
+        }
         match self::is_dir(fs, &child.join(layout::STREAMS)) {
-            Ok(false) => {}
+            Ok(false) => accounts.push(child),
             Ok(true) => {
                 is_store = true;
                 account(fs, &child, &mut found);
+                accounts.push(child);
             }
             Err(e) => found.closed.push((child, reason(&e))),
+        }
+    }
+    // Only a store is searched at any depth.
+    for account in accounts.into_iter().filter(|_| is_store) {
+        match system_accounts(fs, &account) {
+            Ok(logs) => found.logs.extend(logs),
+            Err(e) if e.kind() == ErrorKind::NotFound => {}
+            Err(e) => found.closed.push((account, reason(&e))),
         }
     }
     match found.closed.first() {
@@ -116,4 +133,23 @@ fn is_dir(fs: &dyn Fs, path: &Path) -> io::Result<bool> {
 
 fn problem(path: &Path, problem: &io::Error) -> String {
     format!("{}: {}", path.display(), reason(problem))
+}
+
+/// The folders at or below `dir` that have Raft logs. An account's name may have slashes.
+pub(super) fn system_accounts(fs: &dyn Fs, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let children = match fs.read_dir(dir) {
+        Err(e) if e.kind() == ErrorKind::NotADirectory => return Ok(Vec::new()),
+        children => children?,
+    };
+    if children
+        .iter()
+        .any(|path| path.ends_with(layout::GROUPS) || path.ends_with(layout::SHARED_LOG))
+    {
+        return Ok(vec![dir.to_owned()]);
+    }
+    let is_own = |path: &Path| {
+        path.ends_with(SCRATCH) || layout::IN_ACCOUNT.iter().any(|own| path.ends_with(own))
+    };
+    let nested = children.iter().filter(|path| !is_own(path));
+    Ok(nested.map(|path| system_accounts(fs, path)).collect::<io::Result<Vec<_>>>()?.concat())
 }

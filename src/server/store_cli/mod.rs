@@ -6,6 +6,9 @@ mod dump;
 mod export;
 mod find;
 mod load;
+#[cfg(test)]
+mod log_tests;
+mod logs;
 mod objects;
 mod report;
 #[cfg(test)]
@@ -31,9 +34,9 @@ Usage: nats-server store check DIR [--json] [--config FILE]
                               [--config FILE]
        nats-server store export DIR [--config FILE]
 
-check  Verifies every record and says what is there, what is damaged, and what recovery would
-       do about it. DIR is a configured store_dir, the jetstream folder in it, an account's,
-       a stream's or a consumer's folder.
+check  Verifies every record of streams, consumers and Raft logs, and says what is there, what
+       is damaged, and what recovery would do about it. DIR is a configured store_dir, the
+       jetstream folder in it, an account's, a stream's or a consumer's folder.
        Exits with 0 if all is sound, 1 if there is damage, 2 if DIR is no store or some of it
        is not readable.
 dump   Prints the messages of a stream, one line of JSON each: seq, subject, time, hdrs, data

@@ -2,6 +2,7 @@
 
 use super::DAMAGED;
 use super::check::{Checked, consumer_status, file_status, stream_status};
+use super::logs::CheckedLog;
 use crate::model::{SequencePair, StreamState, Time};
 use crate::store::file::consumers::Consumer;
 use crate::store::file::recover::{Damage, IndexUse, RecoverError, Recovered, Remedy};
@@ -68,14 +69,30 @@ fn remedy_sentence(remedy: Remedy) -> &'static str {
 }
 
 /// Writes one JSON document for all streams.
-pub(super) fn json(checked: &[Checked], closed: &Closed, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn json(
+    checked: &[Checked],
+    logs: &[CheckedLog],
+    closed: &Closed,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let mut document = json!({ "streams": checked.iter().map(stream_json).collect::<Vec<_>>() });
+    if !logs.is_empty() {
+        document["raft_logs"] = logs.iter().map(log_json).collect();
+    }
     if !closed.is_empty() {
         let closed = closed.iter().map(|(dir, why)| json!({ "folder": dir, "error": why }));
         document["unreadable"] = closed.collect();
     }
     serde_json::to_writer(&mut *out, &document)?;
     out.write_all(b"\n")
+}
+
+fn log_json(log: &CheckedLog) -> Value {
+    let mut fields = json!({ "folder": log.dir, "damage": log.damage });
+    if let Some(error) = &log.error {
+        fields["error"] = error.as_str().into();
+    }
+    fields
 }
 
 fn value(content: &impl Serialize) -> Value {
@@ -153,19 +170,27 @@ fn consumer_json(consumer: &Consumer) -> Value {
         }
         Err(e) => fields["state_error"] = e.to_string().into(),
     }
+    if let Some(offset) = consumer.journal_damage {
+        fields["journal_damage_at"] = offset.into();
+    }
     if !consumer.sum_matches {
         fields["meta_sum"] = "mismatch".into();
     }
     fields
 }
 
-/// Writes a paragraph for each stream.
-pub(super) fn text(checked: &[Checked], closed: &Closed, out: &mut dyn Write) -> io::Result<()> {
+/// Writes a paragraph for each stream, and one for the Raft logs.
+pub(super) fn text(
+    checked: &[Checked],
+    logs: &[CheckedLog],
+    closed: &Closed,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     for (dir, why) in closed {
         writeln!(out, "Unreadable: {}: {why}\n", dir.display())?;
     }
     if checked.is_empty() && closed.is_empty() {
-        return writeln!(out, "No streams.");
+        writeln!(out, "No streams.")?;
     }
     for checked in checked {
         let place = &checked.place;
@@ -185,6 +210,14 @@ pub(super) fn text(checked: &[Checked], closed: &Closed, out: &mut dyn Write) ->
             consumer_text(consumer, out)?;
         }
         writeln!(out)?;
+    }
+    if !logs.is_empty() {
+        writeln!(out, "Raft logs")?;
+    }
+    for log in logs {
+        line(out, "Log", &log.dir.display().to_string())?;
+        log.damage.iter().try_for_each(|damage| line(out, "DAMAGE", damage))?;
+        log.error.iter().try_for_each(|error| line(out, "Unreadable", error))?;
     }
     Ok(())
 }
@@ -283,6 +316,13 @@ fn consumer_text(consumer: &Consumer, out: &mut dyn Write) -> io::Result<()> {
             line(out, "Consumer", name)?;
             line(out, label(consumer_status(e)), &e.to_string())?;
         }
+    }
+    if let Some(offset) = consumer.journal_damage {
+        let content = format!(
+            "{name}: o.log is torn or damaged at byte {offset}; what it has from there on would be \
+             delivered again"
+        );
+        line(out, "DAMAGE", &content)?;
     }
     if let Err(e) = &consumer.info {
         line(out, label(consumer_status(e)), &e.to_string())?;

@@ -11,11 +11,13 @@
 //! | `index.rs` | where the live records are |
 //! | `writer.rs` | appending |
 //! | `recover.rs` | opening; torn ends and damage |
+//! | `check.rs` | finding damage without a change |
 //! | `reclaim.rs` | new segments, and the removal of old ones |
 //!
 //! The first failed write or sync is final: all later ones fail, too. There is no thread or timer;
 //! the owner calls [`Wal::sync`] and [`Wal::reclaim`].
 
+mod check;
 mod index;
 mod reclaim;
 mod record;

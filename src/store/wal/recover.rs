@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 /// What is wrong at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flaw {
+pub(super) enum Flaw {
     /// A record's body fails its checksum.
     Body,
     /// Records are unreadable or missing.
@@ -34,10 +34,10 @@ enum Flaw {
 
 /// All that the segments hold, in order.
 #[derive(Default)]
-struct Scan {
+pub(super) struct Scan {
     records: Vec<(Location, Operation)>,
     marks: Vec<(Position, Mark)>,
-    flaws: SortedMap<Position, Flaw>,
+    pub(super) flaws: SortedMap<Position, Flaw>,
     /// The ends of the segments that lack their last record.
     open_ends: Vec<Position>,
     /// The last segment that is known to have existed.
@@ -46,7 +46,7 @@ struct Scan {
 
 impl Scan {
     /// Adds a segment of this length.
-    fn read(&mut self, segment: &Segment, len: u64) -> Result<(), FileError> {
+    pub(super) fn read(&mut self, segment: &Segment, len: u64) -> Result<(), FileError> {
         let (mut reader, mut is_in_hole) = (Reader::sequential(segment), false);
         let mut at = Position { segment: segment.number, offset: 0 };
         self.last_segment = segment.number;
@@ -88,7 +88,11 @@ impl Scan {
 
     /// Drops what is retired or torn, so that the remaining flaws are damage. Returns what any log
     /// may have lost, whether it has flaws or not.
-    fn settle(&mut self, segments: &mut Vec<(Segment, u64)>, options: &Options) -> Option<Loss> {
+    pub(super) fn settle(
+        &mut self,
+        segments: &mut Vec<(Segment, u64)>,
+        options: &Options,
+    ) -> Option<Loss> {
         let Some((marked, last)) = self.marks.last().cloned() else { return Some(Loss::Damage) };
         let newest = self.records.last().map_or(marked, |(at, _)| at.position().max(marked));
         let cut_short = self.open_ends.iter().filter(|end| end.segment < newest.segment);
