@@ -25,6 +25,8 @@ mod accounts;
 pub mod cli;
 mod clustering;
 mod disk_space;
+#[cfg(test)]
+mod disk_tests;
 mod ending;
 mod files;
 mod gateways;

@@ -13,12 +13,14 @@
 //! | `busy.rs` | which logs a power cut puts in doubt |
 //! | `witness.rs` | a copy of the last mark |
 //! | `recover.rs` | opening; torn ends and damage |
+//! | `check.rs` | finding damage without a change |
 //! | `reclaim.rs` | new segments, and the removal of old ones |
 //!
 //! The first failed write or sync is final: all later ones fail, too. There is no thread or timer;
 //! the owner calls [`Wal::sync`], [`Wal::rest`] and [`Wal::reclaim`].
 
 mod busy;
+mod check;
 mod index;
 mod reclaim;
 mod record;

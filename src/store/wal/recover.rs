@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// What is wrong at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flaw {
+pub(super) enum Flaw {
     /// A record's body fails its checksum.
     Body,
     /// Records are unreadable or missing.
@@ -38,10 +38,10 @@ enum Flaw {
 
 /// All that the segments hold, in order.
 #[derive(Default)]
-struct Scan {
+pub(super) struct Scan {
     records: Vec<(Location, Operation)>,
     marks: Vec<(Position, Mark)>,
-    flaws: SortedMap<Position, Flaw>,
+    pub(super) flaws: SortedMap<Position, Flaw>,
     /// The ends of the segments that lack their last record, and where a torn end begins.
     open_ends: Vec<Position>,
     /// The last segment that is known to have existed.
@@ -50,7 +50,7 @@ struct Scan {
 
 impl Scan {
     /// Adds a segment of this length.
-    fn read(&mut self, segment: &Segment, len: u64) -> Result<(), FileError> {
+    pub(super) fn read(&mut self, segment: &Segment, len: u64) -> Result<(), FileError> {
         let (mut reader, mut is_in_hole) = (Reader::sequential(segment), false);
         let mut at = Position { segment: segment.number, offset: 0 };
         self.last_segment = segment.number;
@@ -106,7 +106,7 @@ impl Scan {
     }
 
     /// Adds the witness's mark, if the segments have lost it.
-    fn add_witness(&mut self, (at, mark): (Position, Mark)) {
+    pub(super) fn add_witness(&mut self, (at, mark): (Position, Mark)) {
         if self.marks.last().is_none_or(|(last, _)| *last < at) {
             self.last_segment = self.last_segment.max(at.segment);
             self.marks.push((at, mark));
@@ -115,7 +115,7 @@ impl Scan {
 
     /// Drops what is retired or torn, so that the remaining flaws are damage or an interrupted write.
     /// Returns whether the machine may have lost what was not synced.
-    fn settle(&mut self, segments: &mut Vec<(Segment, u64)>, options: &Options) -> bool {
+    pub(super) fn settle(&mut self, segments: &mut Vec<(Segment, u64)>, options: &Options) -> bool {
         let Some((marked, last)) = self.marks.last().cloned() else { return true };
         let newest = self.records.last().map_or(marked, |(at, _)| at.position().max(marked));
         let cut_short =
