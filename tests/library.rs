@@ -13,5 +13,6 @@ mod raft_log;
 mod raft_sim;
 mod shared_log;
 mod sim_world;
+mod stalled_disk;
 mod tidy;
 mod topologies;

@@ -1,6 +1,7 @@
 //! [`Env`] is the server's only access to the machine.
 
 use super::cache::Cache;
+use super::disk::DiskWatch;
 use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, PipesKept};
 use super::limits::OPEN_FILES_SHARE;
 use super::lock::{Mutex, Rank};
@@ -26,6 +27,7 @@ pub struct Env {
     fs: Arc<dyn Fs>,
     /// `fs`, if that is a pool.
     pool: Option<FilePool>,
+    disk: DiskWatch,
 }
 
 #[derive(Debug)]
@@ -61,7 +63,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(u64::from_le_bytes(seed))),
             simulated: None,
         };
-        Self { inner: Arc::new(inner), fs, pool: None }
+        Self { inner: Arc::new(inner), fs, pool: None, disk: DiskWatch::default() }
     }
 
     /// A machine in memory that depends only on `seed`. Create it on the runtime that uses it.
@@ -97,7 +99,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(seed)),
             simulated: Some(vars),
         };
-        Self { inner: Arc::new(inner), fs, pool: None }
+        Self { inner: Arc::new(inner), fs, pool: None, disk: DiskWatch::default() }
     }
 
     /// Another simulated machine on this one's network, with a clock and a disk of its own.
@@ -113,13 +115,13 @@ impl Env {
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
         };
-        Self { inner: Arc::new(inner), fs, pool: None }
+        Self { inner: Arc::new(inner), fs, pool: None, disk: DiskWatch::default() }
     }
 
     /// The same environment, with all file operations limited by `gate`.
     pub fn gated(&self, gate: &Gate) -> Self {
         let fs = Arc::new(GatedFs::new(self.fs.clone(), gate.clone()));
-        Self { inner: self.inner.clone(), fs, pool: None }
+        Self { inner: self.inner.clone(), fs, pool: None, disk: gate.watch().clone() }
     }
 
     /// The same environment, with open files that share a budget of descriptors. A simulated
@@ -130,7 +132,12 @@ impl Env {
         }
         let budget = usize::try_from(open_files_limit() / OPEN_FILES_SHARE).unwrap_or(usize::MAX);
         let pool = FilePool::new(self.fs, budget);
-        Self { inner: self.inner, fs: Arc::new(pool.clone()), pool: Some(pool) }
+        Self { inner: self.inner, fs: Arc::new(pool.clone()), pool: Some(pool), disk: self.disk }
+    }
+
+    /// Watches the work that uses the disk.
+    pub(crate) fn disk(&self) -> &DiskWatch {
+        &self.disk
     }
 
     /// The pool of an environment from [`Env::pooled`].
@@ -140,12 +147,22 @@ impl Env {
 
     /// The same environment without a gate, for reads that must not wait for a stuck disk.
     pub fn ungated(&self) -> Self {
-        Self { inner: self.inner.clone(), fs: self.inner.fs.clone(), pool: None }
+        Self {
+            inner: self.inner.clone(),
+            fs: self.inner.fs.clone(),
+            pool: None,
+            disk: DiskWatch::default(),
+        }
     }
 
     /// The same environment with an empty file system in memory.
     pub fn in_memory(&self) -> Self {
-        Self { inner: self.inner.clone(), fs: Arc::new(MemFs::default()), pool: None }
+        Self {
+            inner: self.inner.clone(),
+            fs: Arc::new(MemFs::default()),
+            pool: None,
+            disk: DiskWatch::default(),
+        }
     }
 
     pub(super) fn is_simulated(&self) -> bool {

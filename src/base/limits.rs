@@ -493,6 +493,12 @@ pub const LONG_TURN_TIME: Duration = Duration::from_millis(10);
 pub const LONG_STEP_TIME: Duration = Duration::from_millis(20);
 /// Storing or copying this many bytes at once is a long step.
 pub const LONG_STEP_BYTES: usize = 8 << 20;
+/// Tasks that use the disk at once, in one account and in all. Each may hold a thread.
+pub(crate) const DISK_TURNS: (usize, usize) = (16, 64);
+/// A connection waits once this many bytes of messages wait for the disk in front of its own.
+pub(crate) const PARKED_AHEAD: usize = 1 << 20;
+/// The bytes of an account's messages that may wait for the disk.
+pub(crate) const PARKED_BYTES_MAX: usize = 128 << 20;
 /// Reads that a connection may process before it yields to others, however short they are.
 pub const BATCHES_PER_TURN: usize = 16;
 /// A batch delivers after this many bytes of messages, so that its output stays in the processor's

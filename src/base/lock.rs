@@ -4,9 +4,8 @@
 //! check this and panic, so that the first test that takes locks in the wrong order finds the
 //! deadlock, not an operator. ARCHITECTURE.md lists the ranks.
 
-use super::contention;
 use super::limits::LONG_STEP_TIME;
-use super::long_step;
+use super::{contention, disk, long_step};
 use std::ops::{Deref, DerefMut};
 use std::panic::Location;
 use std::time::Duration;
@@ -135,8 +134,11 @@ fn contended<G>(rank: Rank, take: impl Fn(Option<Duration>) -> Option<G>) -> G {
 /// A long wait must not hold a worker of the runtime.
 fn wait(site: contention::Site, take: &mut dyn FnMut(Option<Duration>) -> bool) {
     contention::timed(site, || {
-        if !take(Some(LONG_STEP_TIME)) {
-            long_step::run(|| take(None));
+        let patience = disk::patience();
+        if !take(patience.or(Some(LONG_STEP_TIME))) {
+            let mut wait = || _ = long_step::run(|| take(None));
+            // The steps that use the disk have a limit of their own.
+            if patience.is_some() { long_step::unpaid(wait) } else { wait() }
         }
     });
 }

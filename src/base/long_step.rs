@@ -92,8 +92,13 @@ fn look() {
     LONG_AT.set(Some(now + LONG_STEP_TIME));
 }
 
+/// Whether this thread polls a task, outside of [`run`].
+pub(super) fn is_polling() -> bool {
+    IS_POLLING.get()
+}
+
 /// Whether this thread polls a task on a runtime whose workers can move.
-fn has_worker() -> bool {
+pub(super) fn has_worker() -> bool {
     IS_POLLING.get()
         && Handle::try_current().is_ok_and(|own| own.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
@@ -113,6 +118,14 @@ fn run_dyn(work: &mut dyn FnMut()) {
     IS_POLLING.set(false);
     tokio::task::block_in_place(work);
     IS_POLLING.set(true);
+}
+
+/// Runs `work`, whose long steps count against no [`Allowance`]. Threads that wait for the disk would
+/// use that up, and so stop all connections of the account.
+pub(super) fn unpaid(work: impl FnOnce()) {
+    let payer = PAYER.take();
+    work();
+    PAYER.set(payer);
 }
 
 /// Like [`run`], if the work `is_long`.

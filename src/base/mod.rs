@@ -15,6 +15,7 @@ pub mod clock;
 pub mod codec;
 pub mod container;
 pub mod contention;
+pub mod disk;
 pub mod duration;
 pub mod env;
 pub mod fs;

@@ -8,12 +8,13 @@
 use super::container::cores;
 use super::{Env, long_step, sim};
 use std::any::Any;
+use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, oneshot};
@@ -21,6 +22,13 @@ use tokio::task::JoinHandle;
 
 /// A worker checks for I/O events after this many task polls.
 const EVENT_INTERVAL: u32 = 8;
+
+thread_local! {
+    /// The tasks that have yielded last on this worker, the latest at the end.
+    static YIELDED: RefCell<Vec<Waker>> = const { RefCell::new(Vec::new()) };
+    /// See [`note_woken`].
+    static HAS_WOKEN: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Creates the runtime of the server program.
 ///
@@ -45,6 +53,47 @@ pub fn workers() -> usize {
 /// Number of unfinished tasks on the current runtime.
 pub fn alive() -> usize {
     Handle::try_current().map_or(0, |runtime| runtime.metrics().num_alive_tasks())
+}
+
+/// Lets other tasks run. Only its worker wakes a task that has yielded, at its next check for I/O
+/// events. So the task is noted, for [`super::disk`] to wake it if that worker gets stuck.
+pub(crate) async fn yield_now() {
+    std::future::poll_fn(|cx| {
+        note_yielded(cx.waker());
+        Poll::Ready(())
+    })
+    .await;
+    tokio::task::yield_now().await;
+}
+
+fn note_yielded(task: &Waker) {
+    if long_step::has_worker() {
+        YIELDED.with_borrow_mut(|yielded| {
+            if yielded.len() >= 2 * EVENT_INTERVAL as usize {
+                yielded.remove(0);
+            }
+            yielded.push(task.clone());
+        });
+    }
+}
+
+/// Replaces the tasks that have yielded last on this thread.
+pub(super) fn swap_yielded(tasks: Vec<Waker>) -> Vec<Waker> {
+    YIELDED.replace(tasks)
+}
+
+/// Notes that this poll has woken a task that others need. The runtime keeps that task for this
+/// worker, where no other can take it.
+pub(crate) fn note_woken() {
+    HAS_WOKEN.set(true);
+}
+
+/// Lets other workers take the task of [`note_woken`], before this one may get stuck.
+pub(super) fn share_woken() {
+    if HAS_WOKEN.replace(false) {
+        // A worker keeps only the latest task for itself.
+        tokio::spawn(std::future::ready(()));
+    }
 }
 
 /// Runs `task`; returns whether it panicked.
@@ -185,6 +234,7 @@ impl Counted {
             None => drop(tokio::spawn(self)),
             Some(process) => process.spawn(self),
         }
+        note_woken();
     }
 }
 
@@ -192,6 +242,7 @@ impl Future for Counted {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        HAS_WOKEN.set(false);
         long_step::watch(|| self.task.as_mut().poll(cx))
     }
 }

@@ -11,6 +11,8 @@ use super::posts::Posts;
 use super::return_path::ReturnPaths;
 use super::slow_link::SlowLink;
 use super::sublist::Sublist;
+use crate::base::disk::DiskTurns;
+use crate::base::limits::DISK_TURNS;
 use crate::base::limits::LOG_LINES_OF_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step::{self, Allowance};
@@ -52,6 +54,10 @@ pub struct Account {
     pub(super) turns: tokio::sync::Mutex<()>,
     /// The memory of the deliveries that wait for such a turn.
     pub(super) waiting_chains: Arc<Tally>,
+    /// The memory of its messages that wait for streams and groups in memory, and in files.
+    pub(super) parked: [Arc<Tally>; 2],
+    /// Its share of [`Hub::disk_turns`](super::Hub).
+    pub(super) disk_turns: DiskTurns,
     /// The threads that its connections and consumers have in long steps.
     pub long_steps: Arc<Allowance>,
     /// The route or gateway that last had a backlog when the server sent to it in this account.
@@ -226,6 +232,8 @@ impl Account {
             limits: ArcSwap::default(),
             mappings: ArcSwapOption::empty(),
             links: Links::default(),
+            parked: Default::default(),
+            disk_turns: DiskTurns::new(DISK_TURNS.0),
             long_steps: Arc::default(),
             backlog: SlowLink::default(),
             log_budget: Budget::default(),

@@ -5,6 +5,7 @@
 //! end, the batch formats the output of one target after the other into a buffer that stays in the
 //! processor's cache, and writes it itself (see [`super::outbound`]).
 
+mod disk;
 mod flush;
 mod forwarded;
 mod posted;
@@ -22,6 +23,7 @@ use super::return_path::answer_targets;
 use super::rounds::Round;
 use super::sub::Subscription;
 use super::sublist::Change;
+use crate::base::disk::DiskUse;
 use crate::base::limits::{
     DELIVERIES_PER_FLUSH, INPUT_PER_FLUSH, LONG_TURN_TIME, MESSAGES_PER_FLUSH, OUTPUT_PER_WRITE,
     READ_SCRATCH,
@@ -157,6 +159,10 @@ pub struct Batch {
     pub(super) posts: Posts,
     /// The service that filled `posts`.
     poster: Option<Arc<Endpoint>>,
+    /// See [`Batch::limit_disk_use`].
+    disk_use: Option<DiskUse>,
+    /// The account of the last messages that were parked in this turn.
+    parked_in: Option<Arc<Account>>,
 }
 
 /// The publisher of a batch.
@@ -228,6 +234,8 @@ impl Batch {
             in_bytes: 0,
             posts: Posts::default(),
             poster: None,
+            disk_use: None,
+            parked_in: None,
         }
     }
 
@@ -238,6 +246,7 @@ impl Batch {
         // What a service published may have left one, which is none of the next reader's.
         self.behind = None;
         self.congestion = Congestion::Ignored;
+        (self.disk_use, self.parked_in) = (None, None);
     }
 
     /// Begins a read of a client or leaf node. The batch [is full](Self::is_full) as soon as it

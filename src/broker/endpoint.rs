@@ -7,6 +7,7 @@ use super::kind::Kind;
 use super::leaf_payload::PayloadLimit;
 use super::links::ImportId;
 use super::outbound::Outbound;
+use super::parked::Served;
 use super::service::Service;
 use super::sub::Subscription;
 use crate::auth::permissions::Checker;
@@ -127,6 +128,8 @@ pub mod flag {
     pub const THROTTLED: u32 = 4096;
     /// Such a client has gone, and stays open until the messages that it sent have passed.
     pub const UNWRITABLE: u32 = 8192;
+    /// Messages wait for the endpoint's service.
+    pub(crate) const PARKED: u32 = 16384;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
 }
@@ -150,6 +153,8 @@ pub struct Endpoint {
     close_reason: AtomicU8,
     /// The sum of the weights of its [`Postponed`].
     postponed: AtomicU32,
+    /// The number of its [`AwaitsDisk`].
+    awaits_disk: AtomicU32,
     reader: OnceLock<Waker>,
     subs: Mutex<Subs>,
     special: Mutex<Option<Box<Special>>>,
@@ -159,7 +164,7 @@ pub struct Endpoint {
     #[allow(clippy::box_collection)]
     origin: OnceLock<Box<String>>,
     /// The service that gets the messages, if this is not a connection.
-    service: Option<Weak<dyn Service>>,
+    served: Option<Box<Served>>,
 }
 
 /// Stands for deliveries that an endpoint's messages caused, while a task continues them.
@@ -188,6 +193,18 @@ impl Postponed {
 impl Drop for Postponed {
     fn drop(&mut self) {
         self.lower_to(0);
+    }
+}
+
+/// Stands for work on the disk that an endpoint's reader should not run ahead of.
+#[derive(Debug)]
+pub(super) struct AwaitsDisk(Arc<Endpoint>);
+
+impl Drop for AwaitsDisk {
+    fn drop(&mut self) {
+        if self.0.awaits_disk.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.0.wake();
+        }
     }
 }
 
@@ -296,19 +313,25 @@ impl Endpoint {
             max_payload: AtomicU32::new(u32::MAX),
             close_reason: AtomicU8::new(0),
             postponed: AtomicU32::new(0),
+            awaits_disk: AtomicU32::new(0),
             reader: OnceLock::new(),
             subs: Mutex::new(Rank::ConnCtl, Subs { by_sid: Table::default(), closed: false }),
             special: Mutex::new(Rank::ConnCtl, None),
             owner: OnceLock::new(),
             origin: OnceLock::new(),
-            service,
+            served: service.map(Served::new),
         }
     }
 
     /// The service that gets the messages; `None` for a NATS protocol connection.
     #[inline]
     pub fn service(&self) -> Option<&Weak<dyn Service>> {
-        self.service.as_ref()
+        self.served().map(|served| &served.service)
+    }
+
+    #[inline]
+    pub(super) fn served(&self) -> Option<&Served> {
+        self.served.as_deref()
     }
 
     /// Sets the cluster of the leaf node peer. That cluster distributes its own messages itself.
@@ -416,6 +439,7 @@ impl Endpoint {
     pub fn wake(&self) {
         if let Some(reader) = self.reader.get() {
             reader.wake_by_ref();
+            crate::base::tasks::note_woken();
         }
     }
 
@@ -461,6 +485,19 @@ impl Endpoint {
     #[inline]
     pub fn is_ahead(&self) -> bool {
         self.postponed.load(Ordering::Acquire) >= POSTPONED_MAX && !self.kind.is_shared()
+            || self.awaits_disk() && !self.kind.is_server()
+    }
+
+    /// Makes the reader wait for work on the disk; that of another server only briefly.
+    pub(super) fn await_disk(self: &Arc<Self>) -> AwaitsDisk {
+        self.awaits_disk.fetch_add(1, Ordering::AcqRel);
+        AwaitsDisk(self.clone())
+    }
+
+    /// Whether the reader should wait for work on the disk; it is woken when that has ended.
+    #[inline]
+    pub(crate) fn awaits_disk(&self) -> bool {
+        self.awaits_disk.load(Ordering::Acquire) > 0
     }
 
     /// The subscription of that id.

@@ -11,6 +11,8 @@ use super::return_path::ReturnPath;
 use super::rounds::Rounds;
 use super::service::ClusterStreams;
 use super::slow_link::SlowLink;
+use crate::base::disk::DiskTurns;
+use crate::base::limits::DISK_TURNS;
 use crate::base::limits::{MAX_CONTROL_LINE, PEER_LINE_FACTOR};
 use crate::base::sorted::SortedMap;
 use crate::base::tasks::TaskScope;
@@ -38,6 +40,8 @@ pub struct Hub {
     pub stats: ServerStats,
     /// Marks deliveries that worker threads have decided but not written yet.
     pub rounds: Rounds,
+    /// Limits the tasks that use the disk.
+    pub(crate) disk_turns: DiskTurns,
     /// Publishers skip a subscriber that is far behind instead of waiting for it
     /// (`no_fast_producer_stall`).
     pub no_stall: AtomicBool,
@@ -141,6 +145,7 @@ impl Hub {
             tasks,
             stats: ServerStats::default(),
             rounds: Rounds::default(),
+            disk_turns: DiskTurns::new(DISK_TURNS.1),
             no_stall: AtomicBool::new(false),
             no_match_cache: AtomicBool::new(false),
             peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),

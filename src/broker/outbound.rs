@@ -27,6 +27,7 @@ use crate::base::Mono;
 use crate::base::limits::{CLOSING_OUTPUT_MAX, MAX_PENDING, SMALL_OUTPUT, WRITE_ROUNDS};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::net::Stream;
+use crate::base::tasks;
 use crate::tls::session::TlsSession;
 use smallvec::SmallVec;
 use std::io::{self, IoSlice};
@@ -583,7 +584,7 @@ impl Outbound {
                     return Ok(());
                 }
                 // Yield even if the peer takes everything at once, so that other tasks can run.
-                tokio::task::yield_now().await;
+                tasks::yield_now().await;
                 continue;
             }
             let deadline = self.write_deadline();

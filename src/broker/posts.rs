@@ -10,6 +10,7 @@ use super::endpoint::Endpoint;
 use super::kind::Kind;
 use super::links::Passed;
 use super::trace::Trace;
+use crate::base::disk::DiskUse;
 use crate::base::lazy_box::Vacant;
 use crate::base::limits::{POSTED_BYTES_MAX, POSTED_MESSAGE_MAX, POSTS_MAX};
 use crate::wire::line::{Arg, Unfit};
@@ -39,6 +40,11 @@ pub trait Work: Send + Sync {
     /// Does a part of the work, short enough for a connection's turn. If more is left, the work
     /// adds itself to `posts` again.
     fn run(self: Arc<Self>, posts: &mut Posts);
+
+    /// Whether it may wait for the disk. It then runs in a task if that thread must not.
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Never
+    }
 }
 
 crate::base::debug_by_name!(Work);

@@ -132,6 +132,7 @@ impl Round {
             if self.0.is_awaited.load(Ordering::SeqCst) {
                 self.0.is_awaited.store(false, Ordering::SeqCst);
                 self.0.ended.notify_waiters();
+                crate::base::tasks::note_woken();
             }
         }
     }

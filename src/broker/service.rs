@@ -6,6 +6,7 @@ use super::posts::{Post, Posts};
 use super::sub::Subscription;
 use super::{Endpoint, Hub, Kind, SlowLink, Workspace};
 use crate::base::call::Call;
+use crate::base::disk::DiskUse;
 use std::sync::{Arc, Weak};
 
 /// A message for a service.
@@ -117,12 +118,33 @@ impl Hears {
     }
 }
 
+/// A queue of messages that wait for a service while their thread must not wait for the disk.
+#[derive(Clone, Copy, Debug)]
+pub struct Line {
+    /// Tells the lines of one service apart.
+    pub number: u64,
+    /// Whether taking its messages may wait for the disk.
+    pub disk_use: DiskUse,
+}
+
 /// A part of the server with subscriptions. Messages for them go to [`Service::take`].
 pub trait Service: Send + Sync {
     /// Takes all messages for the service from one read of a connection, in order. It runs on that
-    /// connection's thread and must not block. It publishes by adding to `posts`; calling
-    /// [`publish`] here would panic.
+    /// connection's thread and must not block, except as [`Service::disk_use`] says. It publishes by
+    /// adding to `posts`; calling [`publish`] here would panic.
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts);
+
+    /// Whether taking messages may wait for the disk. If their thread must not, the service gets
+    /// copies later, in the same order.
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Never
+    }
+
+    /// The line in which the copy of the first message would wait, and how many messages in a row
+    /// share it. Only the messages of one line keep their order. `arrivals` is not empty.
+    fn line_of(&self, arrivals: &[Arrival<'_>]) -> (Line, usize) {
+        (Line { number: 0, disk_use: self.disk_use() }, arrivals.len())
+    }
 
     /// Which messages the service gets.
     fn hears(&self) -> Hears {
@@ -173,6 +195,21 @@ pub fn publish(hub: &Arc<Hub>, by: &Arc<Endpoint>, fill: impl FnOnce(&mut Posts)
 fn publish_dyn(hub: &Arc<Hub>, by: &Arc<Endpoint>, fill: &mut dyn FnMut(&mut Posts)) {
     Workspace::with(hub, |_, batch| {
         fill(batch.posts());
+        batch.deliver_posts(hub, by, by, hub.env.clock().now());
+    });
+}
+
+/// Like [`publish`], in a task that does only work of this `disk_use` and has a turn for it
+/// ([`Hub::disk_turns`]). Other tasks get what may wait for the disk more often.
+pub(crate) fn publish_using(
+    hub: &Arc<Hub>,
+    by: &Arc<Endpoint>,
+    disk_use: DiskUse,
+    fill: &mut dyn FnMut(&mut Posts),
+) {
+    Workspace::with(hub, |_, batch| {
+        batch.limit_disk_use(disk_use);
+        hub.env.disk().step(disk_use, || fill(batch.posts()));
         batch.deliver_posts(hub, by, by, hub.env.clock().now());
     });
 }

@@ -21,6 +21,7 @@ use serde::Serialize;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// The header with a server's position in the trace.
 pub const HOP: &[u8] = b"Nats-Trace-Hop";
@@ -131,6 +132,8 @@ pub struct Trace {
     size: usize,
     hop: String,
     state: Mutex<State>,
+    /// Has a receiver for each copy of the message that waits for the disk.
+    pub(crate) parked: watch::Sender<()>,
 }
 
 #[derive(Serialize)]
@@ -193,7 +196,16 @@ impl Trace {
             error: String::new(),
         };
         let state = Mutex::new(Rank::Leaf, State { hops: 0, events: vec![ingress], bytes: 0 });
-        Self { account: account.clone(), dest, only, headers: all, size, hop, state }
+        Self {
+            account: account.clone(),
+            dest,
+            only,
+            headers: all,
+            size,
+            hop,
+            state,
+            parked: watch::Sender::default(),
+        }
     }
 
     /// The encodings in which the trace may be sent.

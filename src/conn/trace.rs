@@ -179,9 +179,15 @@ impl<Allows: Fn(&[u8]) -> bool, Log: Fn(&str)> Relayed<'_, Allows, Log> {
 impl Context {
     /// Publishes a trace's report, once this server is done with the message.
     pub(super) fn finish_trace(&self, trace: &Arc<Trace>) {
-        if let Some(observer) = self.observer() {
-            observer.traced(trace);
+        let Some(observer) = self.observer() else { return };
+        if trace.parked.is_closed() {
+            return observer.traced(trace);
         }
+        let trace = trace.clone();
+        self.tasks.spawn_abortable(async move {
+            trace.parked.closed().await;
+            observer.traced(&trace);
+        });
     }
 }
 

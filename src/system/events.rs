@@ -5,6 +5,7 @@ use super::message::{Body, Encoding, Message};
 use super::queues::{Job, Lane};
 use crate::base::json;
 use crate::base::limits::EVENTS_BEHIND;
+use crate::base::tasks;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::links::remote_latency::SystemPublisher;
 use crate::broker::{Account, CloseReason, Trace};
@@ -330,7 +331,7 @@ impl System {
         self.ended.store(true, Ordering::Release);
         // Another thread may be draining the outbox. It never blocks, so this ends soon.
         while !self.outbox.is_idle() {
-            tokio::task::yield_now().await;
+            tasks::yield_now().await;
         }
     }
 

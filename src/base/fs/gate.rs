@@ -1,10 +1,12 @@
 //! Limits how many disk operations run at the same time. Each of them blocks a thread, so without a
-//! limit a slow disk under many streams would take all threads that the system allows.
+//! limit a slow disk under many streams would take all threads that the system allows. It also
+//! shows each operation to the server's [`DiskWatch`].
 //!
 //! Go: `server/dios.go`.
 
 use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing};
 use crate::base::Clock;
+use crate::base::disk::DiskWatch;
 use crate::base::lock::{Mutex, Rank};
 use std::collections::VecDeque;
 use std::io;
@@ -30,6 +32,7 @@ pub struct Gate(Arc<Shared>);
 struct Shared {
     clock: Clock,
     size: usize,
+    watch: DiskWatch,
     state: Mutex<State>,
 }
 
@@ -69,7 +72,19 @@ impl Gate {
         let size = size.clamp(OPERATIONS_MIN, OPERATIONS_MAX);
         let state = State { free: size, waiting: VecDeque::new(), stats: GateStats::default() };
         let state = Mutex::new(Rank::Disk, state);
-        Self(Arc::new(Shared { clock: clock.clone(), size, state }))
+        Self(Arc::new(Shared { clock: clock.clone(), size, watch: DiskWatch::default(), state }))
+    }
+
+    pub(in crate::base) fn watch(&self) -> &DiskWatch {
+        &self.0.watch
+    }
+
+    /// Runs an operation with a permit.
+    fn pass<T>(&self, is_write: bool, operation: impl FnOnce() -> T) -> T {
+        self.0.watch.call(is_write, || {
+            let _pass = self.enter();
+            operation()
+        })
     }
 
     /// The total number of permits.
@@ -143,22 +158,24 @@ struct GatedFile {
 }
 
 macro_rules! gated {
-    ($inner:ident { $($name:ident($($arg:ident: $kind:ty),*) -> $result:ty;)* }) => {
+    ($inner:ident, is_write: $is_write:literal { $($name:ident($($arg:ident: $kind:ty),*) -> $result:ty;)* }) => {
         $(fn $name(&self, $($arg: $kind),*) -> io::Result<$result> {
-            let _pass = self.gate.enter();
-            self.$inner.$name($($arg),*)
+            self.gate.pass($is_write, || self.$inner.$name($($arg),*))
         })*
     };
 }
 
 impl File for GatedFile {
-    gated!(file {
-        read_at(buf: &mut [u8], offset: u64) -> usize;
+    gated!(file, is_write: true {
         write_at(buf: &[u8], offset: u64) -> ();
         append(buf: &[u8]) -> ();
         append_vectored(parts: &[&[u8]]) -> ();
-        len() -> u64;
         set_len(len: u64) -> ();
+    });
+    // A sync may take seconds on a disk that is only busy.
+    gated!(file, is_write: false {
+        read_at(buf: &mut [u8], offset: u64) -> usize;
+        len() -> u64;
         sync_data() -> ();
         sync_all() -> ();
     });
@@ -166,8 +183,7 @@ impl File for GatedFile {
 
 impl Fs for GatedFs {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        let _pass = self.gate.enter();
-        let file = self.fs.open(path, mode)?;
+        let file = self.gate.pass(mode.write, || self.fs.open(path, mode))?;
         Ok(Box::new(GatedFile { file, gate: self.gate.clone() }))
     }
 
@@ -181,11 +197,13 @@ impl Fs for GatedFs {
         self.fs.available(path)
     }
 
-    gated!(fs {
-        metadata(path: &Path) -> Metadata;
-        read_dir(path: &Path) -> Vec<PathBuf>;
+    gated!(fs, is_write: true {
         create_dir_all(path: &Path) -> ();
         rename(from: &Path, to: &Path) -> ();
+    });
+    gated!(fs, is_write: false {
+        metadata(path: &Path) -> Metadata;
+        read_dir(path: &Path) -> Vec<PathBuf>;
         link(from: &Path, to: &Path) -> ();
         exchange(one: &Path, other: &Path) -> ();
         sync_tree(path: &Path) -> ();

@@ -1,6 +1,6 @@
 //! Writes a batch to its targets, counts the traffic, and empties the batch for the next read.
 
-use super::{Batch, Ended, Publisher, Touched};
+use super::{Batch, Ended, Publisher, Touched, disk};
 use crate::base::limits::{MESSAGES_PER_FLUSH, READ_SCRATCH};
 use crate::base::long_step;
 use crate::broker::delivery::{CONTROL, Delivery};
@@ -8,6 +8,7 @@ use crate::broker::format::Source;
 use crate::broker::hub::count;
 use crate::broker::outbound::Sent;
 use crate::broker::{Account, Kind};
+use smallvec::SmallVec;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -55,7 +56,26 @@ impl Batch {
         {
             touched.swap(own as usize, last);
         }
-        for target in &mut touched {
+        // Services that may wait for the disk come after the other targets, and after the round.
+        // Otherwise those would wait too, and so would each client that unsubscribes.
+        let mut late = SmallVec::<[usize; 8]>::new();
+        let (mut early, mut next_late) = (0..touched.len(), 0);
+        loop {
+            let target = if let Some(at) = early.next() {
+                let endpoint = &touched[at].endpoint;
+                let is_own = !by.posted && endpoint.id == by.endpoint.id;
+                if disk::may_wait(endpoint) || is_own && !late.is_empty() {
+                    late.push(at);
+                    continue;
+                }
+                &mut touched[at]
+            } else if let Some(&at) = late.get(next_late) {
+                self.round.end();
+                next_late += 1;
+                &mut touched[at]
+            } else {
+                break;
+            };
             let (msgs, bytes, sent) = self.write_to(by, input, target);
             // Replication does not count: an account does not wait for one slow server.
             if by.posted && by.scope.from != Kind::Internal && target.endpoint.is_backlogged() {
@@ -167,7 +187,8 @@ impl Batch {
     /// Formats and writes the output of one target. Returns its messages, their payload bytes and
     /// the outcome.
     fn write_to(&mut self, by: &Publisher<'_>, input: &[u8], target: &Touched) -> (u64, u64, Sent) {
-        let source = Source { input, side: &self.side };
+        let (source, most_disk_use) =
+            (Source { input, side: &self.side }, self.most_disk_use(by.hub));
         let mut delivery = Delivery {
             by,
             source,
@@ -185,7 +206,10 @@ impl Batch {
         if let Some(service) = target.endpoint.service() {
             let Some(service) = service.upgrade() else { return (0, 0, Sent::Closed) };
             let taken = delivery.arrivals(&target.notes, service.hears());
-            service.take(&taken, by, &mut self.posts);
+            if disk::serve((&target.endpoint, service), &taken, by, most_disk_use, &mut self.posts)
+            {
+                self.parked_in = Some(by.scope.account.clone());
+            }
             self.poster = Some(target.endpoint.clone());
             let bytes =
                 taken.iter().map(|one| one.headers.len() + one.payload.len()).sum::<usize>();

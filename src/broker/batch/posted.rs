@@ -4,11 +4,14 @@
 //! another stream. Users can tie these into cycles, and imports can multiply them. So a chain of
 //! messages has a limited depth and width, and whatever outlasts a turn continues in a task.
 
+use super::disk::Left;
 use super::{Batch, Publication, Publisher};
+use crate::base::disk::{DiskUse, OVERDUE};
 use crate::base::limits::{
     CHAIN_DEEP, CHAIN_DEEP_MESSAGES, CHAIN_MAX, LONG_TURN_TIME, TURN_TIME, WAITING_CHAINS_BYTES,
 };
 use crate::base::tally::Held;
+use crate::base::tasks;
 use crate::base::{Clock, Mono};
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
@@ -20,6 +23,7 @@ use crate::broker::{Account, Endpoint, Hub, Kind, Workspace};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 
 /// Pieces of work share one delivery up to this much output, so that the acks of many streams reach
 /// a client in one write.
@@ -102,7 +106,7 @@ impl Batch {
     ) {
         let turn = Turn::new(LONG_TURN_TIME);
         let mut chain = Chain { depth: 0, account: None, congested: None, turn, charge: None };
-        let rest = self.follow(hub, poster, now, &mut chain);
+        let rest = self.follow(hub, (poster, cause), now, &mut chain);
         // The reader waits too, also if nothing is left of the chain.
         self.behind = chain.congested.clone().or(self.behind.take());
         if let Some(rest) = rest {
@@ -115,11 +119,11 @@ impl Batch {
     fn follow(
         &mut self,
         hub: &Arc<Hub>,
-        poster: &Arc<Endpoint>,
+        (poster, cause): (&Arc<Endpoint>, &Arc<Endpoint>),
         now: Mono,
         chain: &mut Chain,
     ) -> Option<Posts> {
-        let clock = hub.env.clock();
+        let (clock, mut left) = (hub.env.clock(), Left::default());
         let mut posts = std::mem::take(&mut self.posts);
         let is_done = loop {
             if let Some(dropped) = posts.dropped.take() {
@@ -143,6 +147,10 @@ impl Batch {
                 continue;
             }
             chain.depth = 0;
+            let most = self.most_disk_use(hub);
+            if most < DiskUse::Usual {
+                left.take_from(&mut posts.works, most);
+            }
             if posts.works.is_empty() {
                 break true;
             }
@@ -152,7 +160,7 @@ impl Batch {
             // Work that is added now waits for the delivery of the messages before it.
             for _ in 0..posts.works.len() {
                 let Some(work) = posts.works.pop_front() else { break };
-                work.run(&mut posts);
+                hub.env.disk().step(work.disk_use(), || work.run(&mut posts));
                 chain.turn.steps += 1;
                 if posts.buffer.len() >= SHARED_BYTES || chain.turn.is_over(clock) {
                     break;
@@ -160,6 +168,7 @@ impl Batch {
             }
         };
         self.poster = None;
+        left.start(hub, poster, cause, self.parked_in.take().as_ref().or(chain.account.as_ref()));
         if !is_done {
             chain.charge(&mut posts);
             return Some(posts);
@@ -254,6 +263,17 @@ impl Batch {
     }
 }
 
+/// Waits for the account's turn; `None` if the chain that has it may be waiting for the disk.
+async fn turn_in<'a>(hub: &Hub, account: &'a Account) -> Option<MutexGuard<'a, ()>> {
+    let mut turn = std::pin::pin!(account.turns.lock());
+    loop {
+        let turn = hub.env.clock().timeout(OVERDUE, &mut turn).await;
+        if turn.is_some() || hub.env.disk().is_slow() {
+            return turn;
+        }
+    }
+}
+
 /// Follows the `rest` of a chain in short turns. The chains of one account take their turns one
 /// after the other, so that other tasks wait for one turn however many chains there are.
 async fn go_on(
@@ -276,14 +296,14 @@ async fn go_on(
         }
         let account = chain.account.clone();
         let _turn = match &account {
-            Some(account) => Some(account.turns.lock().await),
+            Some(account) => turn_in(&hub, account).await,
             None => None,
         };
-        tokio::task::yield_now().await;
+        tasks::yield_now().await;
         chain.turn = Turn::new(TURN_TIME);
         rest = Workspace::with(&hub, |_, batch| {
             batch.posts = posts;
-            batch.follow(&hub, &poster, hub.env.clock().now(), &mut chain)
+            batch.follow(&hub, (&poster, &poster), hub.env.clock().now(), &mut chain)
         });
     }
 }

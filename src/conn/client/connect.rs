@@ -5,6 +5,7 @@ use super::{REDACTED, label_suffix, user_label};
 use crate::auth::authenticator::{Attempt, Decision, Identity, Mapping, Refusal, Verdict, Who};
 use crate::auth::permissions::Checker;
 use crate::base::secret::Secret;
+use crate::base::tasks;
 use crate::base::text::quote;
 use crate::broker::CloseReason;
 use crate::broker::account::GLOBAL_ACCOUNT;
@@ -68,7 +69,7 @@ impl Session {
         let first = self.options.is_none();
         if !first {
             // Many of them may have arrived at once, and each may check signatures.
-            tokio::task::yield_now().await;
+            tasks::yield_now().await;
             // Each causes several events, which must not pile up.
             let backlog = || client.ctx.observer()?.backlog().map(Box::pin);
             while let Some(sent) = backlog() {

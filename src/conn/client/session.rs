@@ -13,6 +13,7 @@ use crate::base::limits::{
     READ_WINDOW_THROTTLED, TURN_TIME,
 };
 use crate::base::secret::Secret;
+use crate::base::tasks;
 use crate::base::text::go_duration;
 use crate::broker::batch::Publisher;
 use crate::broker::cache::{Importers, Scope};
@@ -202,7 +203,7 @@ impl Session {
                 turn = Box::pin(self.turn_after_pause()).await;
             }
             match turn {
-                Turn::Yield | Turn::Pause => tokio::task::yield_now().await,
+                Turn::Yield | Turn::Pause => tasks::yield_now().await,
                 Turn::Close(reason) => {
                     self.who.endpoint.close(reason);
                     return;

@@ -39,6 +39,7 @@ pub use connection::{serve, serve_upgraded};
 use super::context::Context;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tasks;
 use crate::base::{Clock, Mono};
 use crate::broker::{Account, CloseReason, Hub};
 use crate::wire::connect::Connect;
@@ -175,7 +176,7 @@ impl Pace {
     /// Yields if the turn is over.
     async fn keep(&mut self) {
         if self.clock.now() >= self.until {
-            tokio::task::yield_now().await;
+            tasks::yield_now().await;
             self.until = self.clock.now().after(TURN_TIME);
         }
     }

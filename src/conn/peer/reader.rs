@@ -4,9 +4,11 @@ use super::Connection;
 use super::foreign::Named;
 use super::pulse::ReadProgress;
 use crate::base::Mono;
+use crate::base::disk::{DiskUse, OVERDUE};
 use crate::base::limits::{
     GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH, READ_WINDOW_THROTTLED, TURN_TIME,
 };
+use crate::base::tasks;
 use crate::base::text::{quote, same};
 use crate::broker::batch::Publisher;
 use crate::broker::cache::{Importers, Scope};
@@ -59,6 +61,8 @@ enum Turn {
     Yield,
     /// A leaf node's messages went to a route or gateway that has too much unwritten output.
     Wait(Arc<Endpoint>),
+    /// A task does what may wait for the disk.
+    Disk,
     /// A rate limit does not let a leaf node's next message pass.
     Pause(Arc<Throttle>),
 }
@@ -135,6 +139,16 @@ impl Connection {
         self.endpoint.set_flag(flag::REVIEW, true);
         self.endpoint.wake();
     }
+
+    /// Waits for the tasks that use the disk for the reader, until they are overdue. A disk that is
+    /// only busy thus slows the other server down, and nothing piles up.
+    async fn follow_disk(&self) {
+        let ended = std::future::poll_fn(|_| match self.endpoint.awaits_disk() {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        });
+        self.ctx.hub.env.clock().timeout(OVERDUE, ended).await;
+    }
 }
 
 impl Reader {
@@ -160,10 +174,11 @@ impl Reader {
                     turn => turn,
                 };
             match turn {
-                Ok(None | Some(Turn::Yield | Turn::Pause(_))) => tokio::task::yield_now().await,
+                Ok(None | Some(Turn::Yield | Turn::Pause(_))) => tasks::yield_now().await,
                 Ok(Some(Turn::Wait(link))) => {
                     Box::pin(await_link(&connection.endpoint, &link, || false)).await
                 }
+                Ok(Some(Turn::Disk)) => connection.follow_disk().await,
                 Ok(Some(Turn::Event(event))) => return event,
                 Err(reason) => return Event::Close(reason),
             }
@@ -206,6 +221,7 @@ impl Reader {
         }
         input.poll_turn(cx, hub, endpoint, |data, batch| {
             let now = hub.env.clock().now();
+            batch.limit_disk_use(DiskUse::Never);
             let read = Read { batch, now, connection, source, accounts, key, data, at: 0 };
             read.process(dialect)
         })
@@ -318,7 +334,12 @@ impl Read<'_> {
         }
         let waits = |link: &Arc<Endpoint>| link.is_congested() && self.source.from.is_leaf_link();
         let wait = self.batch.take_behind().filter(waits).map(Turn::Wait);
-        let turn = event.map(Turn::Event).or(wait).or(pause).or(yields.then_some(Turn::Yield));
+        let follows = self.at > 0
+            && connection.endpoint.awaits_disk()
+            && !connection.ctx.hub.env.disk().is_slow();
+        let disk = follows.then_some(Turn::Disk);
+        let turn =
+            event.map(Turn::Event).or(wait).or(pause).or(disk).or(yields.then_some(Turn::Yield));
         let window = if throttle.is_some() { READ_WINDOW_THROTTLED } else { READ_SCRATCH };
         Done { used: self.at, need, window, turn }
     }

@@ -5,6 +5,7 @@
 
 use super::messages::GetRequest;
 use super::pacer::waits_for_link;
+use crate::base::disk::DiskUse;
 use crate::base::json;
 use crate::base::limits::{MAX_HELD_READS, READ_COST};
 use crate::base::lock::{Mutex, Rank};
@@ -240,6 +241,10 @@ struct Next {
 }
 
 impl Work for Batch {
+    fn disk_use(&self) -> DiskUse {
+        self.stream.disk_use()
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         if self.stream.account.upgrade().is_some_and(|account| waits_for_link(&account, &self)) {
             return;

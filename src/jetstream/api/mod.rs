@@ -83,6 +83,9 @@ enum Role {
 /// A successful message get publishes no audit advisory and is not counted as an API request.
 const MSG_GET: &str = "stream_msg_get";
 
+/// Requests that go straight to the server that can answer them.
+const DIRECT: [&[u8]; 2] = [b"CONSUMER.MSG.NEXT.", b"DIRECT.GET."];
+
 const CREATE: &str = "stream_create";
 
 /// The delay before an [`Outcome::Late`] error is sent.

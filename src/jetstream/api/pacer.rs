@@ -7,6 +7,7 @@
 use super::direct::TURN_BYTES;
 use super::take;
 use crate::base::Mono;
+use crate::base::disk::DiskUse;
 use crate::base::limits::{API_QUEUE_BYTES_MAX, TURN_TIME};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Posts, Work, service};
@@ -86,7 +87,7 @@ pub(super) fn waits_for_link(account: &JsAccount, work: &Arc<impl Work + 'static
     account.ctx.tasks.spawn_abortable(async move {
         link.out.without_backlog().await;
         tokio::task::yield_now().await;
-        service::publish(&hub, &by, |posts| work.run(posts));
+        service::publish(&hub, &by, |posts| posts.later(work));
     });
     true
 }
@@ -100,6 +101,10 @@ struct Waiting {
 }
 
 impl Work for Waiting {
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Usual
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         if waits_for_link(&self.account, &self) {
             return;

@@ -1,12 +1,14 @@
 //! Passes what the clients of an account send to `$JS.` on to the API and the consumers.
 
-use super::Pacer;
+use super::{DIRECT, PREFIX, Pacer, routes};
+use crate::base::disk::DiskUse;
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Consumers, Posts, Service, SlowLink};
+use crate::broker::{Arrival, Consumers, Line, Posts, Service, SlowLink};
 use crate::jetstream::common::account::{ACK, FLOW_CONTROL};
 use crate::jetstream::common::request::Request;
 use crate::jetstream::consumer;
 use crate::jetstream::stream::JsAccount;
+use crate::wire::subject;
 use std::sync::Arc;
 
 /// Has the API and the consumers serve the clients of an account.
@@ -21,7 +23,45 @@ impl Consumers for JsAccount {
     }
 }
 
+/// The stream of an ack, a flow control reply, a pull request or a direct get.
+fn direct_topic<'a>(account: &JsAccount, subject: &'a [u8]) -> Option<&'a [u8]> {
+    let Some(request) = subject.strip_prefix(PREFIX) else {
+        return consumer::stream_of(account, subject);
+    };
+    subject::tokens(DIRECT.iter().find_map(|begin| request.strip_prefix(*begin))?).next()
+}
+
 impl Service for JsAccount {
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Usual
+    }
+
+    /// Each stream has a line, which its consumers share.
+    fn line_of(&self, arrivals: &[Arrival<'_>]) -> (Line, usize) {
+        let (first, topic) = (arrivals[0].subject, direct_topic(self, arrivals[0].subject));
+        let is_alike = |next: &&Arrival<'_>| direct_topic(self, next.subject) == topic;
+        let count = topic.map_or(1, |_| arrivals.iter().take_while(is_alike).count());
+        let of_request;
+        let name = match (topic, first.strip_prefix(PREFIX)) {
+            (Some(name), _) => name,
+            // It is decided under the lock of the meta group which server answers.
+            _ if self.ctx.is_clustered() => {
+                return (Line { number: 0, disk_use: DiskUse::Usual }, count);
+            }
+            (None, request) => {
+                of_request = routes::topic(request.unwrap_or_default());
+                &of_request.line
+            }
+        };
+        let disk_use = match str::from_utf8(name).ok().and_then(|name| self.stream(name).ok()) {
+            Some(stream) => stream.disk_use(),
+            // A mirror may answer a direct get for it.
+            None if topic.is_some() => DiskUse::Usual,
+            None => DiskUse::Never,
+        };
+        (Line { number: consumer::line_of(self, name), disk_use }, count)
+    }
+
     fn slow_link(&self) -> Option<&SlowLink> {
         Some(&self.slow_link)
     }

@@ -1,16 +1,18 @@
 //! The timers of streams, consumers and Raft groups.
 //!
 //! One task watches all deadlines, and only moves those that are due to their [`Lane`]. Each lane
-//! with work has a task, so that no account's timers wait for those of another.
+//! with work has a task, so that no account's timers wait for those of another. Owners that use the
+//! disk have lanes apart from those that do not.
 //!
 //! A deadline is only cancelled for an earlier one. When its owner is called, it checks what is due and
 //! sets the next deadline; a call that finds nothing to do costs little.
 
 use crate::base::Mono;
+use crate::base::disk::DiskUse;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
-use crate::base::tasks::TaskScope;
+use crate::base::tasks::{self, TaskScope};
 use crate::broker::{Endpoint, Hub, Posts, service};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -34,10 +36,15 @@ pub enum Lane {
     Groups(String),
 }
 
+/// A lane's owners with the same use of the disk.
+type Line = (Lane, DiskUse);
+
 /// An owner of deadlines.
 pub trait Timed: Send + Sync {
     /// The owner's lane; `None` if its account is gone.
     fn lane(&self) -> Option<Lane>;
+    /// Whether its work may wait for the disk.
+    fn disk_use(&self) -> DiskUse;
     /// The broker endpoint that publishes the owner's messages.
     fn publisher(&self) -> Arc<Endpoint>;
     /// Runs the work that is due at `now`. As in a delivery, it publishes through `posts`.
@@ -52,7 +59,7 @@ pub struct Deadlines {
     queue: Mutex<Queue>,
     earlier: Notify,
     /// The owners that are due, in each lane that has a task.
-    lanes: Mutex<SortedMap<Lane, VecDeque<Weak<dyn Timed>>>>,
+    lanes: Mutex<SortedMap<Line, VecDeque<Weak<dyn Timed>>>>,
 }
 
 #[derive(Debug, Default)]
@@ -98,6 +105,7 @@ impl Deadlines {
         };
         if first {
             self.earlier.notify_one();
+            tasks::note_woken();
         }
     }
 
@@ -114,13 +122,13 @@ impl Deadlines {
                 (due, queue.due.first_key_value().map(|((at, _), _)| *at))
             };
             for (_, owner) in due {
-                if let Some(lane) = owner.upgrade().and_then(|owner| owner.lane())
+                if let Some(lane) = owner.upgrade().and_then(|it| Some((it.lane()?, it.disk_use())))
                     && self.line_up(&lane, owner)
                 {
                     tasks.spawn_abortable(self.clone().serve(hub.clone(), lane));
                 }
                 if clock.now().since(turn) >= TURN_TIME {
-                    tokio::task::yield_now().await;
+                    tasks::yield_now().await;
                     turn = clock.now();
                 }
             }
@@ -138,7 +146,7 @@ impl Deadlines {
     }
 
     /// Adds an owner to its lane. Returns whether the lane needs a task.
-    fn line_up(&self, lane: &Lane, owner: Weak<dyn Timed>) -> bool {
+    fn line_up(&self, lane: &Line, owner: Weak<dyn Timed>) -> bool {
         let mut lanes = self.lanes.lock();
         let entry = lanes.entry(lane.clone());
         let is_idle = entry.is_vacant();
@@ -147,7 +155,7 @@ impl Deadlines {
     }
 
     /// The next owner of a lane. `None` ends the lane's task.
-    fn next_of(&self, lane: &Lane) -> Option<Weak<dyn Timed>> {
+    fn next_of(&self, lane: &Line) -> Option<Weak<dyn Timed>> {
         let mut lanes = self.lanes.lock();
         let next = lanes.get_mut(lane)?.pop_front();
         if next.is_none() {
@@ -157,19 +165,20 @@ impl Deadlines {
     }
 
     /// The next owner of a lane of groups. It does not matter which of them publishes.
-    fn next_group_of(&self, lane: &Lane) -> Option<Weak<dyn Timed>> {
-        self.lanes.lock().get_mut(lane).filter(|_| matches!(lane, Lane::Groups(_)))?.pop_front()
+    fn next_group_of(&self, lane: &Line) -> Option<Weak<dyn Timed>> {
+        self.lanes.lock().get_mut(lane).filter(|_| matches!(lane.0, Lane::Groups(_)))?.pop_front()
     }
 
     /// Calls the owners of a lane until none is due.
-    async fn serve(self: Arc<Self>, hub: Arc<Hub>, lane: Lane) {
+    async fn serve(self: Arc<Self>, hub: Arc<Hub>, lane: Line) {
         let clock = hub.env.clock();
         let mut turn = clock.now();
         while let Some(owner) = self.next_of(&lane) {
+            let disk_turn = hub.disk_turns.take(lane.1).await;
             let Some(owner) = owner.upgrade() else { continue };
             let (by, now) = (owner.publisher(), clock.now());
             let call = || {
-                service::publish(&hub, &by, |posts| {
+                service::publish_using(&hub, &by, lane.1, &mut |posts| {
                     owner.clone().due(now, posts);
                     let others =
                         std::iter::from_fn(|| self.next_group_of(&lane)).take(GROUPS_TOGETHER - 1);
@@ -185,8 +194,9 @@ impl Deadlines {
                 // The owner's `Debug` output reaches the state of all accounts.
                 hub.log.error(format_args!("A timer of JetStream panicked"));
             }
+            drop(disk_turn);
             if clock.now().since(turn) >= TURN_TIME {
-                tokio::task::yield_now().await;
+                tasks::yield_now().await;
                 turn = clock.now();
             }
         }

@@ -31,6 +31,23 @@ fn names<'a>(account: &JsAccount, rest: &'a [u8], short: usize) -> Option<Names<
     Some((tokens.next()?, tokens.next()?, tokens.rest()?))
 }
 
+/// The stream that the subject of an ack or a flow control reply names.
+pub(in crate::jetstream) fn stream_of<'a>(
+    account: &JsAccount,
+    subject: &'a [u8],
+) -> Option<&'a [u8]> {
+    let names = match subject.strip_prefix(b"$JS.ACK.") {
+        Some(rest) => names(account, rest, 7),
+        None => names(account, subject.strip_prefix(b"$JS.FC.")?, 3),
+    };
+    names.map(|(stream, ..)| stream)
+}
+
+/// The line in which messages about a stream or its consumers wait for the disk.
+pub(in crate::jetstream) fn line_of(account: &JsAccount, stream: &[u8]) -> u64 {
+    account.ctx.hub.seed.hash(stream)
+}
+
 pub(super) fn find(account: &JsAccount, stream: &[u8], consumer: &[u8]) -> Option<Arc<Consumer>> {
     let (stream, consumer) =
         (std::str::from_utf8(stream).ok()?, std::str::from_utf8(consumer).ok()?);

@@ -3,6 +3,7 @@
 use super::arrivals::confirm;
 use super::core::{DeadLetter, LETTER_PREFIX, Reason};
 use super::{Consumer, State};
+use crate::base::disk::DiskUse;
 use crate::base::json;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
@@ -116,6 +117,10 @@ fn letter_headers(
 }
 
 impl Service for DeadLetterInbox {
+    fn disk_use(&self) -> DiskUse {
+        self.consumer.upgrade().map_or(DiskUse::Never, |consumer| consumer.disk_use)
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
         let Some(consumer) = self.consumer.upgrade() else { return };
         let Some(stream) = consumer.stream.upgrade() else { return };

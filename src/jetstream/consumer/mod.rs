@@ -40,6 +40,7 @@ mod timers;
 mod turn;
 
 pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
+pub(in crate::jetstream) use arrivals::{line_of, stream_of};
 pub use figures::Figures;
 pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerExtInfo, ConsumerInfo, PriorityGroupState, SequenceInfo};
@@ -47,6 +48,7 @@ pub use of_stream::StreamExt;
 pub use replica::Replica;
 
 use crate::base::Mono;
+use crate::base::disk::DiskUse;
 use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, service};
@@ -85,6 +87,8 @@ pub struct Consumer {
     /// The broker endpoint that publishes the consumer's messages.
     endpoint: Arc<Endpoint>,
     steps: Steps,
+    /// Whether work under its lock may wait for the disk.
+    disk_use: DiskUse,
     /// The number of [`Hold`]s.
     holds: AtomicUsize,
     /// The server chose the name.
@@ -247,6 +251,11 @@ impl Consumer {
             paused: config.pause_until.is_some_and(|until| until.unix_ns() > wall_ns),
         };
         let id = stream.lock().readers.next_id();
+        let disk_use = match stream.disk_use() {
+            // It may get a group later.
+            DiskUse::Never if stream.ctx.is_clustered() => DiskUse::Rare,
+            disk_use => disk_use,
+        };
         let consumer = Arc::new_cyclic(|me| Self {
             id,
             ctx,
@@ -255,7 +264,8 @@ impl Consumer {
             name,
             created,
             endpoint: account.endpoint().clone(),
-            steps: Steps::new(me),
+            steps: Steps::new(me, disk_use),
+            disk_use,
             holds: AtomicUsize::new(0),
             is_nameless: AtomicBool::new(false),
             aborted: AtomicBool::new(false),

@@ -4,6 +4,7 @@ use super::core::Inactivity;
 use super::outlet::Out;
 use super::{Consumer, State, StreamExt};
 use crate::base::Mono;
+use crate::base::disk::DiskUse;
 use crate::broker::sublist::Watcher;
 use crate::broker::{Account, Endpoint, Posts, Work};
 use crate::jetstream::context::Context;
@@ -55,6 +56,10 @@ impl Watcher for InterestWatch {
 }
 
 impl Timed for Consumer {
+    fn disk_use(&self) -> DiskUse {
+        self.disk_use
+    }
+
     fn lane(&self) -> Option<Lane> {
         Some(Lane::Assets(self.account.id))
     }

@@ -7,6 +7,7 @@
 use super::core::{Source, StopReason};
 use super::outlet::Out;
 use super::{Consumer, State};
+use crate::base::disk::DiskUse;
 use crate::base::limits::RESERVED_PENDING_BYTES;
 use crate::broker::{Endpoint, Posts, Work};
 use crate::jetstream::stream::{Stream, retention};
@@ -33,16 +34,21 @@ pub struct Step {
     consumer: Weak<Consumer>,
     /// The call means that the output of the last turn is delivered.
     delivered: bool,
+    disk_use: DiskUse,
 }
 
 impl Steps {
-    pub(super) fn new(consumer: &Weak<Consumer>) -> Self {
-        let step = |delivered| Arc::new(Step { consumer: consumer.clone(), delivered });
+    pub(super) fn new(consumer: &Weak<Consumer>, disk_use: DiskUse) -> Self {
+        let step = |delivered| Arc::new(Step { consumer: consumer.clone(), delivered, disk_use });
         Self { woken: step(false), delivered: step(true) }
     }
 }
 
 impl Work for Step {
+    fn disk_use(&self) -> DiskUse {
+        self.disk_use
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(consumer) = self.consumer.upgrade() else { return };
         let mut state = consumer.state.lock();
@@ -67,6 +73,10 @@ impl Work for Step {
 }
 
 impl Work for Consumer {
+    fn disk_use(&self) -> DiskUse {
+        self.disk_use
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let mut state = self.state.lock();
         if state.busy {
@@ -196,7 +206,7 @@ impl Consumer {
                 consumer.state.lock().waits = false;
             }
             poll_fn(|cx| consumer.account.long_steps.poll_admit(cx)).await;
-            consumer.publish(|posts| consumer.clone().run(posts));
+            consumer.publish(|posts| posts.later(consumer.clone()));
         });
     }
 

@@ -4,6 +4,7 @@ use super::input::Subjects;
 use super::reads::{self, Reads};
 use super::{Event, Group, State};
 use crate::base::Mono;
+use crate::base::disk::DiskUse;
 use crate::broker::{Posts, Work};
 use crate::raft::core::Action;
 use crate::raft::log::LogError;
@@ -206,9 +207,13 @@ impl Group {
 
 /// Runs after the messages posted before it are delivered.
 #[derive(Debug)]
-pub struct Sender(pub std::sync::Weak<Group>);
+pub struct Sender(pub std::sync::Weak<Group>, pub DiskUse);
 
 impl Work for Sender {
+    fn disk_use(&self) -> DiskUse {
+        self.1
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         if let Some(group) = self.0.upgrade() {
             group.sent(posts);

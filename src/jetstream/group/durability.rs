@@ -6,6 +6,7 @@
 use super::log::GroupLog;
 use super::{Group, SharedLogs, State};
 use crate::base::Mono;
+use crate::base::disk::DiskUse;
 use crate::broker::{Posts, Work};
 use crate::raft::core::Position;
 use crate::raft::log::LogError;
@@ -73,16 +74,21 @@ impl Syncable for Syncer {
 /// Writes a group's entries to the shared log. It runs after all groups have handled a read, so the
 /// first one writes for all.
 #[derive(Debug)]
-pub struct Flusher(pub Weak<Group>);
+pub struct Flusher(pub Weak<Group>, pub DiskUse);
 
 impl Work for Flusher {
+    fn disk_use(&self) -> DiskUse {
+        self.1
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.0.upgrade() else { return };
         group.drive(posts, |state, now| {
             let (Some((term, index)), Some(log)) = (state.unsaved.take(), &mut state.log) else {
                 return;
             };
-            match log.flush() {
+            // Entries in memory do not wait for what other groups have to write.
+            match if log.is_in_files() { log.flush() } else { Ok(()) } {
                 Ok(()) => state.core.persisted(now, term, index),
                 Err(error) => group.fail(state, &error),
             }

@@ -2,6 +2,7 @@
 
 use super::log::GroupLog;
 use super::{Group, State, reads};
+use crate::base::disk::DiskUse;
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service, Subscription};
@@ -99,6 +100,10 @@ impl Subjects {
 }
 
 impl Service for Group {
+    fn disk_use(&self) -> DiskUse {
+        self.disk_use
+    }
+
     fn hears(&self) -> Hears {
         Hears::Servers
     }

@@ -35,7 +35,7 @@
 //! A group has no task or thread. The thread that brings a message, a proposal or a deadline drives
 //! it: the core decides, its actions run under the group's lock, and messages to peers leave in
 //! order. The owner gets commits afterwards, without that lock. Only input that may cause a sync
-//! goes to a blocking thread.
+//! goes to a blocking thread. The broker keeps the readers of routes from driving it themselves.
 
 mod actions;
 mod beats;
@@ -80,6 +80,7 @@ pub use status::{Health, Status};
 
 use crate::base::Mono;
 use crate::base::call::Call;
+use crate::base::disk::DiskUse;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
@@ -127,6 +128,8 @@ pub struct Group {
     owner: Weak<dyn Owner>,
     dispatcher: Arc<EventDispatcher>,
     mailbox: Mailbox,
+    /// Whether work under its lock may wait for the disk.
+    disk_use: DiskUse,
     state: Mutex<State>,
     last_health: Mutex<Option<Health>>,
     /// See [`Group::is_progressing`]; `None` if an earlier process was assigned this member.
@@ -205,6 +208,10 @@ impl Group {
         let env = &ctx.hub.env;
         let now = env.clock().now();
         let always_synced = ctx.options.load().sync_always && setup.storage == StorageType::File;
+        let disk_use = match setup.storage {
+            StorageType::File => DiskUse::Usual,
+            StorageType::Memory => DiskUse::Rare,
+        };
         let account = setup.labels.get("account").unwrap_or(&system.name).clone();
         let (mut opened, existed) = open::open(node, &setup, always_synced)?;
         for finding in &opened.findings {
@@ -254,7 +261,8 @@ impl Group {
             traffic,
             endpoint: OnceLock::new(),
             owner,
-            dispatcher: EventDispatcher::new(me),
+            dispatcher: EventDispatcher::new(me, disk_use),
+            disk_use,
             mailbox: Mailbox::default(),
             state: Mutex::new(
                 Rank::Group,
@@ -314,6 +322,11 @@ impl Group {
     /// The folder of a group's log, unless that is shared.
     pub fn dir(ctx: &Context, name: &str) -> PathBuf {
         ctx.system_dir().join(layout::GROUPS).join(name)
+    }
+
+    /// Whether its log is on a disk that takes no writes.
+    fn is_stalled(&self) -> bool {
+        self.disk_use == DiskUse::Usual && self.ctx.hub.env.disk().is_stalled()
     }
 
     fn endpoint(&self) -> &Arc<Endpoint> {
@@ -516,6 +529,10 @@ impl Group {
 }
 
 impl Timed for Group {
+    fn disk_use(&self) -> DiskUse {
+        self.disk_use
+    }
+
     fn lane(&self) -> Option<Lane> {
         Some(Lane::Groups(self.account.clone()))
     }
@@ -525,6 +542,10 @@ impl Timed for Group {
     }
 
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
+        if self.is_stalled() {
+            // It sends no heartbeats and does not campaign, so that others lead.
+            return self.ctx.deadlines.set(self.dispatcher.group(), now.after(TIMER_GRID));
+        }
         self.dispatch(std::iter::once(Input::Due(now)), posts);
     }
 }

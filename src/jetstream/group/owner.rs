@@ -4,6 +4,7 @@ use super::actions::Sender;
 use super::durability::Flusher;
 use super::invariants::checked;
 use super::{Drain, Group, HandOver, State};
+use crate::base::disk::DiskUse;
 use crate::base::limits::LONG_STEP_TIME;
 use crate::base::tasks;
 use crate::broker::{Posts, Work, service};
@@ -22,6 +23,9 @@ const BATCH_MAX: (usize, usize) = (64, 1 << 20);
 const CONSECUTIVE_MAX: u32 = 32;
 /// After a slow event, tasks deliver the group's events for this many times as long as it took.
 const IN_TASKS_FACTOR: u32 = 100;
+
+/// While the disk is slow, a log in memory grows to this size without a snapshot.
+const PUT_OFF_BYTES: u64 = 32 << 20;
 
 /// An event for the owner of a group.
 #[derive(Clone, Debug)]
@@ -85,6 +89,11 @@ pub trait Owner: Send + Sync {
         event: Event,
         posts: &mut Posts,
     ) -> ApplyResult;
+
+    /// Whether its events may wait for the disk although the group's log is in memory.
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Never
+    }
 
     /// The owner's state after all delivered events; `None` if it is unavailable.
     fn snapshot(&self) -> Option<Vec<u8>>;
@@ -262,8 +271,9 @@ pub struct EventDispatcher {
 }
 
 impl EventDispatcher {
-    pub fn new(group: &Weak<Group>) -> Arc<Self> {
-        let (sender, flusher) = (Arc::new(Sender(group.clone())), Arc::new(Flusher(group.clone())));
+    pub fn new(group: &Weak<Group>, disk_use: DiskUse) -> Arc<Self> {
+        let sender = Arc::new(Sender(group.clone(), disk_use));
+        let flusher = Arc::new(Flusher(group.clone(), disk_use));
         Arc::new(Self { group: group.clone(), sender, flusher, in_tasks_until: AtomicU64::new(0) })
     }
 
@@ -281,6 +291,16 @@ impl EventDispatcher {
 }
 
 impl Work for EventDispatcher {
+    fn disk_use(&self) -> DiskUse {
+        match self.sender.1 {
+            DiskUse::Usual => DiskUse::Usual,
+            own => {
+                let owner = self.group.upgrade().and_then(|group| group.owner.upgrade());
+                owner.map_or(own, |owner| owner.disk_use().max(own))
+            }
+        }
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.group.upgrade() else { return };
         let until = self.in_tasks_until.load(Ordering::Relaxed);
@@ -288,6 +308,19 @@ impl Work for EventDispatcher {
             true => group.deliver_in_task(),
             false => group.deliver_event(posts),
         }
+    }
+}
+
+/// Delivers an event in the task that was started for it.
+struct InTask(Arc<Group>);
+
+impl Work for InTask {
+    fn disk_use(&self) -> DiskUse {
+        self.0.dispatcher.disk_use()
+    }
+
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        self.0.deliver_event(posts);
     }
 }
 
@@ -349,7 +382,9 @@ impl Group {
             state.events.consecutive += 1;
             state.events.consecutive
         });
-        if let Err(problem) = checked(|| self.compact_if_large()) {
+        if !self.puts_off_snapshot()
+            && let Err(problem) = checked(|| self.compact_if_large())
+        {
             return self.abort(&problem);
         }
         match next {
@@ -363,10 +398,18 @@ impl Group {
         }
     }
 
+    /// Whether a log in memory rather grows than wait for the disk, which has its snapshots.
+    fn puts_off_snapshot(&self) -> bool {
+        self.disk_use == DiskUse::Rare
+            && self.ctx.hub.env.disk().is_slow()
+            && self.state.lock().log.as_mut().is_some_and(|log| log.bytes() < PUT_OFF_BYTES)
+    }
+
     fn deliver_in_task(self: &Arc<Self>) {
         let group = self.clone();
         self.ctx.tasks.spawn(async move {
-            service::publish(&group.ctx.hub, group.endpoint(), |posts| group.deliver_event(posts));
+            let work = Arc::new(InTask(group.clone()));
+            service::publish(&group.ctx.hub, group.endpoint(), |posts| posts.later(work));
         });
     }
 

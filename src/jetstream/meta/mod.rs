@@ -18,6 +18,7 @@ mod results;
 
 pub use extension::HubLink;
 
+use crate::base::disk::DiskUse;
 use crate::base::limits::REPORT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
@@ -214,6 +215,11 @@ impl Cluster {
 }
 
 impl Service for Cluster {
+    fn disk_use(&self) -> DiskUse {
+        // The lock of its state is held while the leader proposes.
+        DiskUse::Usual
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrival in arrivals {
             match arrival.sub.sid() {

@@ -8,6 +8,7 @@ use super::readers::{Readers, filters};
 use super::replica::backlogs::Backlog;
 use super::replica::{Purge, Replica};
 use super::{State, Stream, StreamConsumer};
+use crate::base::disk::DiskUse;
 use crate::base::long_step;
 use crate::broker::{Posts, Work, service};
 use crate::model::{ConsumerConfig, DeliverPolicy, RetentionPolicy};
@@ -162,6 +163,10 @@ impl Done {
 }
 
 impl Work for Done {
+    fn disk_use(&self) -> DiskUse {
+        self.stream.upgrade().map_or(DiskUse::Never, |stream| stream.disk_use())
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(stream) = self.stream.upgrade() else { return };
         let by_interest = stream.config().retention == RetentionPolicy::Interest;

@@ -36,6 +36,7 @@ use crate::base::limits::{
 use crate::base::long_step::Allowance;
 use crate::base::net::Stream;
 use crate::base::small_map::SmallMap;
+use crate::base::tasks;
 use crate::broker::endpoint::flag;
 use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace};
 use crate::conn::client::handshake::{self, Opened, Stay};
@@ -213,7 +214,7 @@ impl Connection {
             }
             let done = match turn {
                 Turn::Yield | Turn::Pause => {
-                    tokio::task::yield_now().await;
+                    tasks::yield_now().await;
                     Ok(())
                 }
                 Turn::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,

@@ -18,6 +18,7 @@ mod reminders;
 mod responder;
 pub(super) mod streams;
 
+use crate::base::disk::DiskUse;
 use crate::base::limits::QUEUED_PER_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
@@ -25,7 +26,7 @@ use crate::base::tasks;
 use crate::base::turns::{Pushed, Turns};
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
-use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
+use crate::broker::{Arrival, Endpoint, Line, Post, Posts, Service, service};
 use crate::jetstream::api;
 use crate::jetstream::assets::Assets;
 use crate::jetstream::common::request::Request;
@@ -66,9 +67,6 @@ impl Deferred {
     }
 }
 
-/// Requests that go straight to the server that can answer them.
-const DIRECT: [&[u8]; 2] = [b"CONSUMER.MSG.NEXT.", b"DIRECT.GET."];
-
 /// The API of a server in a cluster. Every account imports `$JS.API.` from the system account, where
 /// this gets each request.
 #[derive(Debug)]
@@ -86,7 +84,28 @@ pub struct ClusterApi {
     endpoint: Arc<Endpoint>,
 }
 
+/// Whether the subject, without its prefix, is one of [`api::DIRECT`].
+fn is_direct(subject: &[u8]) -> bool {
+    api::DIRECT.iter().any(|begin| subject.starts_with(begin))
+}
+
 impl Service for ClusterApi {
+    fn line_of(&self, arrivals: &[Arrival<'_>]) -> (Line, usize) {
+        let is_ignored =
+            |it: &Arrival<'_>| it.subject.strip_prefix(api::PREFIX).is_some_and(is_direct);
+        match arrivals.iter().take_while(|it| is_ignored(it)).count() {
+            0 => {
+                let count = arrivals.iter().take_while(|it| !is_ignored(it)).count();
+                (Line { number: 0, disk_use: DiskUse::Usual }, count)
+            }
+            count => (Line { number: 1, disk_use: DiskUse::Never }, count),
+        }
+    }
+
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Usual
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrival in arrivals {
             match arrival.subject {
@@ -171,7 +190,7 @@ impl ClusterApi {
         posts: &mut Posts,
     ) {
         let Some(subject) = arrival.subject.strip_prefix(api::PREFIX) else { return };
-        if DIRECT.iter().any(|begin| subject.starts_with(begin)) {
+        if is_direct(subject) {
             return;
         }
         let relayed = match asker(arrival, by) {

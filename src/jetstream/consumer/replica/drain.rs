@@ -3,6 +3,7 @@
 
 use super::Replica;
 use super::ack_relay::AckRelay;
+use crate::jetstream::consumer::line_of;
 use crate::jetstream::group::HandOver;
 
 impl Replica {
@@ -10,7 +11,8 @@ impl Replica {
     pub(super) async fn drain_requests(&self, hand_over: &HandOver) -> Option<()> {
         let consumer = self.consumer.upgrade()?;
         let stream = consumer.stream.upgrade()?;
-        let account = stream.account.upgrade()?.account.clone();
+        let jetstream = stream.account.upgrade()?;
+        let account = jetstream.account.clone();
         let lock = || Some(self.leading.lock()).filter(|_| self.lifecycle.leads_until(hand_over));
         let takes_acks = consumer.state.lock().core.acknowledges();
         let acks = {
@@ -31,7 +33,9 @@ impl Replica {
             account.sublist.remove_batch(&subs);
             relay
         };
-        hand_over.await_idle(|| consumer.state.lock().requests.is_empty()).await;
+        let line = line_of(&jetstream, stream.name.as_bytes());
+        let is_taking = || jetstream.endpoint().has_parked(line);
+        hand_over.await_idle(|| !is_taking() && consumer.state.lock().requests.is_empty()).await;
         let hold = consumer.hold();
         consumer.propose_requests_again();
         hand_over.await_applied().await;

@@ -3,6 +3,7 @@
 use super::entries::{self, Entry};
 use super::recovered::Recovered;
 use super::{Replica, Update};
+use crate::base::disk::DiskUse;
 use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
 use crate::jetstream::consumer::Consumer;
@@ -289,6 +290,10 @@ impl Replica {
 }
 
 impl Owner for Replica {
+    fn disk_use(&self) -> DiskUse {
+        self.consumer.upgrade().map_or(DiskUse::Never, |consumer| consumer.disk_use)
+    }
+
     fn on_event(
         self: Arc<Self>,
         group: &Arc<Group>,

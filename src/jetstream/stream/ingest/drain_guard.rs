@@ -1,6 +1,7 @@
 //! The right to ingest into a stream, which one thread or piece of work holds at a time.
 
 use super::{HOLD, Queued};
+use crate::base::disk::DiskUse;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::stream::Stream;
@@ -34,7 +35,9 @@ impl DrainGuard {
             if taken >= FOR_OTHERS {
                 return self.stream.ctx.tasks.clone().spawn(async move {
                     let stream = self.stream.clone();
-                    service::publish(&stream.ctx.hub, stream.endpoint(), |posts| self.drain(posts));
+                    service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                        self.postpone(Queued::default(), 0, posts);
+                    });
                 });
             }
         }
@@ -57,7 +60,9 @@ impl DrainGuard {
     /// Leaves the messages from `next` on until the acks so far are sent and others had their turn.
     /// Later messages wait in the inbox meanwhile, so the order stays.
     pub fn postpone(self, buffered: Queued, next: usize, posts: &mut Posts) {
-        posts.later(Arc::new(Postponed(Mutex::new(Rank::Leaf, Some((self, buffered, next))))));
+        let disk_use = self.stream.disk_use();
+        let arguments = Mutex::new(Rank::Leaf, Some((self, buffered, next)));
+        posts.later(Arc::new(Postponed(disk_use, arguments)));
     }
 }
 
@@ -72,11 +77,15 @@ impl Drop for DrainGuard {
 
 /// The arguments of [`DrainGuard::postpone`].
 #[derive(Debug)]
-struct Postponed(Mutex<Option<(DrainGuard, Queued, usize)>>);
+struct Postponed(DiskUse, Mutex<Option<(DrainGuard, Queued, usize)>>);
 
 impl Work for Postponed {
+    fn disk_use(&self) -> DiskUse {
+        self.0
+    }
+
     fn run(self: Arc<Self>, posts: &mut Posts) {
-        let Some((drain_guard, buffered, next)) = self.0.lock().take() else { return };
+        let Some((drain_guard, buffered, next)) = self.1.lock().take() else { return };
         match drain_guard.store(&buffered, next, posts) {
             Some(next) => drain_guard.postpone(buffered, next, posts),
             None => drain_guard.drain(posts),

@@ -63,6 +63,7 @@ use super::readers::Readers;
 use super::removals::Removals;
 use super::{JsAccount, State, Store, Stream};
 use crate::base::call::Call;
+use crate::base::disk::DiskUse;
 use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES, RESERVED_SUBJECT_BYTES};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
@@ -185,6 +186,10 @@ struct Turn<'a> {
 }
 
 impl Service for Stream {
+    fn disk_use(&self) -> DiskUse {
+        Stream::disk_use(self)
+    }
+
     fn hears(&self) -> Hears {
         Hears::Deliveries
     }
@@ -216,6 +221,15 @@ impl Service for Stream {
 }
 
 impl Stream {
+    /// Whether work under its lock may wait for the disk.
+    pub(in crate::jetstream) fn disk_use(&self) -> DiskUse {
+        match self.syncs.get() {
+            Some(_) => DiskUse::Usual,
+            None if self.group().is_some() => DiskUse::Rare,
+            None => DiskUse::Never,
+        }
+    }
+
     /// The messages under the subjects to store them by, if one is a consumer's delivery. That keeps
     /// its stored subject, which no permission covers. So it must not come from another account or a
     /// leaf node, nor pass for a message that was published to this stream.

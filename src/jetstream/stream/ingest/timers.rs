@@ -4,6 +4,7 @@ use super::atomic::Abandoned;
 use super::check::Origin;
 use super::{Incoming, Stream, Turn, upkeep};
 use crate::base::Mono;
+use crate::base::disk::DiskUse;
 use crate::base::text::go_duration;
 use crate::broker::{Endpoint, Posts};
 use crate::jetstream::deadlines::{HORIZON, Lane, Timed};
@@ -99,6 +100,10 @@ impl TaskDeadlines {
 }
 
 impl Timed for Stream {
+    fn disk_use(&self) -> DiskUse {
+        Stream::disk_use(self)
+    }
+
     fn lane(&self) -> Option<Lane> {
         Some(Lane::Assets(self.account.upgrade()?.account.id))
     }

@@ -19,7 +19,8 @@ impl Replica {
             // The subscriptions stay open for messages that have matched them already.
             account.sublist.remove_batch(&stream.endpoint().take_subs(false));
         }
-        hand_over.await_idle(|| !stream.inbox.is_busy() && stream.queued_messages() == 0).await;
+        let is_taking = || stream.endpoint().has_parked(0) || stream.inbox.is_busy();
+        hand_over.await_idle(|| !is_taking() && stream.queued_messages() == 0).await;
         stream.propose_gathered();
         hand_over.await_applied().await;
         Some(())

@@ -9,6 +9,7 @@ use super::link::{self, Link};
 use super::past;
 use super::progress::Progress;
 use super::request::{Features, SILENCE, Start, reach, reply_tokens};
+use crate::base::disk::DiskUse;
 use crate::base::limits::{SOURCE_SPACING, SOURCES_AT_ONCE};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tally::Held;
@@ -398,6 +399,10 @@ impl Origin {
 }
 
 impl Service for Origin {
+    fn disk_use(&self) -> DiskUse {
+        self.stream.upgrade().map_or(DiskUse::Never, |stream| stream.disk_use())
+    }
+
     fn hears(&self) -> Hears {
         Hears::Deliveries
     }
@@ -425,6 +430,10 @@ impl Service for Origin {
 }
 
 impl Timed for Origin {
+    fn disk_use(&self) -> DiskUse {
+        Service::disk_use(self)
+    }
+
     fn lane(&self) -> Option<Lane> {
         Some(Lane::Assets(self.account.id))
     }

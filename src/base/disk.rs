@@ -1,0 +1,303 @@
+//! Notices when the disk holds threads up, and keeps the network going without them.
+//!
+//! Network threads use the disk themselves, since a hand-over would cost more than most writes. They
+//! do so in steps ([`DiskWatch::step`]). Nobody knows beforehand which call will stall, so a thread
+//! watches the steps. While one is overdue the disk [is slow](DiskWatch::is_slow), and callers leave
+//! their steps to a few tasks ([`DiskTurns`]).
+//!
+//! A simulation has no such thread, and its disk is never slow.
+
+use super::call::Call;
+use super::limits::LONG_STEP_TIME;
+use super::lock::{Mutex, Rank};
+use super::{long_step, tasks};
+use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
+use std::task::Waker;
+use std::thread::{self, Thread};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// How often the steps are looked at. A step is overdue at its second look.
+const TICK: Duration = Duration::from_millis(25);
+/// After this time a step is overdue at the latest.
+pub(crate) const OVERDUE: Duration = TICK.saturating_mul(2);
+/// While the disk is slow, a lock that is not free after this time is likely held over a file call.
+const SLOW_PATIENCE: Duration = Duration::from_millis(2);
+/// The disk is stalled after so many looks at which writes waited and none had ended.
+const TICKS_UNTIL_STALLED: u32 = 80;
+
+thread_local! {
+    /// In a step, how long it waits for a lock before it gives its worker away.
+    static PATIENCE: Cell<Option<Duration>> = const { Cell::new(None) };
+}
+
+/// Whether work may wait for the disk, or for a lock that is held over a file call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskUse {
+    /// It cannot.
+    #[default]
+    Never,
+    /// It seldom does, as a Raft group in memory that saves a vote. It must not queue behind work
+    /// that usually does.
+    Rare,
+    /// It reads or writes files.
+    Usual,
+}
+
+/// Limits the tasks that use the disk at once, since each may hold a thread.
+#[derive(Debug)]
+pub(crate) struct DiskTurns {
+    rare: Semaphore,
+    usual: Semaphore,
+}
+
+impl DiskTurns {
+    /// So many turns for each kind of use.
+    pub(crate) fn new(turns: usize) -> Self {
+        Self { rare: Semaphore::new(turns), usual: Semaphore::new(turns) }
+    }
+
+    /// Waits for a turn, which ends when it is dropped.
+    pub(crate) async fn take(&self, disk_use: DiskUse) -> Option<SemaphorePermit<'_>> {
+        match disk_use {
+            DiskUse::Never => None,
+            DiskUse::Rare => self.rare.acquire().await.ok(),
+            DiskUse::Usual => self.usual.acquire().await.ok(),
+        }
+    }
+}
+
+/// Watches the steps of one server. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DiskWatch(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    is_slow: AtomicBool,
+    is_stalled: AtomicBool,
+    /// The runtime's workers; 0 before the first step.
+    workers: AtomicUsize,
+    /// Workers that are inside a file call.
+    pinned: AtomicUsize,
+    /// Writes that have begun, and that have ended.
+    writes: [AtomicU64; 2],
+}
+
+#[derive(Debug, Default)]
+struct State {
+    steps: Vec<Step>,
+    /// Counts the steps.
+    begun: u64,
+    /// The steps up to this number were there at the last look.
+    seen: u64,
+    /// Those up to this one are overdue.
+    overdue: u64,
+    /// The watching thread, while it waits for a step.
+    asleep: Option<Thread>,
+}
+
+#[derive(Debug)]
+struct Step {
+    number: u64,
+    /// It began while the disk was quick, so maybe without a turn.
+    is_direct: bool,
+    /// Tasks that only its worker would wake.
+    yielded: Vec<Waker>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        Self {
+            state: Mutex::new(Rank::Leaf, State::default()),
+            is_slow: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
+            workers: AtomicUsize::new(0),
+            pinned: AtomicUsize::new(0),
+            writes: Default::default(),
+        }
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.state.get_mut().asleep.iter().for_each(Thread::unpark);
+    }
+}
+
+impl DiskWatch {
+    /// Whether a step is overdue, or too many have begun. A new one may then take as long.
+    #[inline]
+    pub(crate) fn is_slow(&self) -> bool {
+        self.0.is_slow.load(Relaxed)
+    }
+
+    /// Whether writes have waited for two seconds, in which none has ended.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.0.is_stalled.load(Relaxed)
+    }
+
+    /// Runs `work`, which may wait for the disk unless its use is [`DiskUse::Never`].
+    #[inline]
+    pub(crate) fn step(&self, disk_use: DiskUse, work: impl FnOnce()) {
+        let mut work = Call::new(work);
+        let work = &mut || work.run(|work| work());
+        match disk_use == DiskUse::Never || patience().is_some() || !long_step::has_worker() {
+            true => work(),
+            false => self.watched(work),
+        }
+    }
+
+    fn watched(&self, work: &mut dyn FnMut()) {
+        struct Ended<'a>(&'a Shared, u64);
+        impl Drop for Ended<'_> {
+            fn drop(&mut self) {
+                PATIENCE.set(None);
+                self.0.end(self.1);
+            }
+        }
+        if self.0.workers.load(Relaxed) == 0 {
+            self.start();
+        }
+        let is_direct = !self.is_slow();
+        let _ended = Ended(&self.0, self.0.begin(is_direct));
+        PATIENCE.set(Some(if is_direct { LONG_STEP_TIME } else { SLOW_PATIENCE }));
+        work();
+    }
+
+    /// Runs a file call, so that some workers are always left for the network.
+    pub(super) fn call<T>(&self, is_write: bool, call: impl FnOnce() -> T) -> T {
+        let mut call = Call::new(call);
+        self.step(DiskUse::Usual, || self.0.call(is_write, &mut || call.run(|call| call())));
+        call.result().expect("it has run")
+    }
+
+    #[cold]
+    fn start(&self) {
+        if self.0.workers.swap(tasks::workers(), Relaxed) == 0 {
+            let (shared, runtime) = (Arc::downgrade(&self.0), Handle::current());
+            // Without the thread, only the number of steps makes the disk slow.
+            let _ = thread::Builder::new()
+                .name("disk watch".to_owned())
+                .spawn(move || watch(&shared, &runtime));
+        }
+    }
+}
+
+/// If this thread is in a step, how long it waits for a lock before it gives its worker away.
+pub(super) fn patience() -> Option<Duration> {
+    PATIENCE.get()
+}
+
+/// Counts something until it is dropped.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Shared {
+    fn begin(&self, is_direct: bool) -> u64 {
+        let yielded = tasks::swap_yielded(Vec::new());
+        let mut state = self.state.lock();
+        state.begun += 1;
+        let (number, asleep) = (state.begun, state.asleep.take());
+        state.steps.push(Step { number, is_direct, yielded });
+        self.judge(&state);
+        drop(state);
+        asleep.iter().for_each(Thread::unpark);
+        number
+    }
+
+    fn end(&self, number: u64) {
+        let mut state = self.state.lock();
+        let at = state.steps.iter().position(|step| step.number == number);
+        let step = at.map(|at| state.steps.remove(at));
+        self.judge(&state);
+        drop(state);
+        tasks::swap_yielded(step.map(|step| step.yielded).unwrap_or_default());
+    }
+
+    fn judge(&self, state: &State) {
+        let most = 2 * self.workers.load(Relaxed);
+        let is_slow = state.steps.first().is_some_and(|oldest| oldest.number <= state.overdue)
+            || state.steps.len() >= most
+                && state.steps.iter().filter(|step| step.is_direct).count() >= most;
+        // All connections read it, so it is not written for nothing.
+        if is_slow != self.is_slow.load(Relaxed) {
+            self.is_slow.store(is_slow, Relaxed);
+        }
+    }
+
+    fn call(&self, is_write: bool, call: &mut dyn FnMut()) {
+        struct Written<'a>(&'a AtomicU64);
+        impl Drop for Written<'_> {
+            fn drop(&mut self) {
+                self.0.fetch_add(1, Relaxed);
+            }
+        }
+        let _written = is_write.then(|| {
+            self.writes[0].fetch_add(1, Relaxed);
+            Written(&self.writes[1])
+        });
+        if patience().is_none() || !long_step::is_polling() {
+            return call();
+        }
+        let others = self.pinned.fetch_add(1, Relaxed);
+        let pinned = Counted(&self.pinned);
+        if others < self.workers.load(Relaxed) * 3 / 4 && !self.is_slow.load(Relaxed) {
+            tasks::share_woken();
+            return long_step::unpaid(call);
+        }
+        drop(pinned);
+        long_step::unpaid(|| long_step::run(call));
+    }
+
+    /// Looks at the steps. Returns false if there was none since the last look; the next one then
+    /// unparks this thread.
+    fn look(&self, runtime: &Handle, is_writing: bool) -> bool {
+        let mut state = self.state.lock();
+        let State { steps, begun, seen, overdue, asleep } = &mut *state;
+        if steps.is_empty() && begun == seen && !is_writing {
+            *asleep = Some(thread::current());
+            return false;
+        }
+        (*overdue, *seen) = (*seen, *begun);
+        let late = steps.iter_mut().filter(|step| step.number <= *overdue);
+        let yielded: Vec<_> = late.flat_map(|step| std::mem::take(&mut step.yielded)).collect();
+        let has_steps = !steps.is_empty();
+        self.judge(&state);
+        drop(state);
+        yielded.into_iter().for_each(Waker::wake);
+        if has_steps {
+            // The worker of a step may be the one that watched sockets and timers. A new task wakes
+            // another one, which takes that over, and the tasks in its queue.
+            runtime.spawn(std::future::ready(()));
+        }
+        true
+    }
+}
+
+/// Looks at the steps until their server is gone.
+fn watch(shared: &Weak<Shared>, runtime: &Handle) {
+    let (mut last_ended, mut waited) = (0, 0);
+    loop {
+        thread::sleep(TICK);
+        let Some(shared) = shared.upgrade() else { return };
+        let ended = shared.writes[1].load(Relaxed);
+        let is_writing = shared.writes[0].load(Relaxed) > ended;
+        waited = if is_writing && ended == last_ended { waited + 1 } else { 0 };
+        last_ended = ended;
+        shared.is_stalled.store(waited >= TICKS_UNTIL_STALLED, Relaxed);
+        if !shared.look(runtime, is_writing) {
+            drop(shared);
+            thread::park();
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Decides who waits for the disk.
+//!
+//! A client's reader uses the disk itself, unless that is slow. The reader of another server never
+//! does, since it serves many clients and cannot know which call will stall. It leaves such work to a
+//! task, which the runtime runs next on the same thread.
+
+use super::{Batch, Publisher};
+use crate::base::disk::DiskUse;
+use crate::broker::endpoint::flag;
+use crate::broker::{Account, Arrival, Endpoint, Hub, Posts, Service, Work, Workspace};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Work that a thread leaves to tasks.
+#[derive(Default)]
+pub(super) struct Left {
+    rare: VecDeque<Arc<dyn Work>>,
+    usual: VecDeque<Arc<dyn Work>>,
+}
+
+impl Left {
+    /// Takes the work that uses the disk more than `most`.
+    pub(super) fn take_from(&mut self, works: &mut VecDeque<Arc<dyn Work>>, most: DiskUse) {
+        for _ in 0..works.len() {
+            let Some(work) = works.pop_front() else { break };
+            match work.disk_use() {
+                disk_use if disk_use <= most => works.push_back(work),
+                DiskUse::Usual => self.usual.push_back(work),
+                _ => self.rare.push_back(work),
+            }
+        }
+    }
+
+    /// Starts the tasks. `poster` and `cause` are those of [`Batch::deliver_posts`].
+    pub(super) fn start(
+        self,
+        hub: &Arc<Hub>,
+        poster: &Arc<Endpoint>,
+        cause: &Arc<Endpoint>,
+        account: Option<&Arc<Account>>,
+    ) {
+        for (disk_use, mut works) in [(DiskUse::Rare, self.rare), (DiskUse::Usual, self.usual)] {
+            if works.is_empty() {
+                continue;
+            }
+            let awaited = cause.kind.is_server().then(|| cause.await_disk());
+            let (own_hub, poster, cause) = (hub.clone(), poster.clone(), cause.clone());
+            let account = account.cloned();
+            hub.tasks.spawn_abortable(async move {
+                let (hub, _awaited) = (&own_hub, awaited);
+                let _of_account = match &account {
+                    Some(account) => account.disk_turns.take(disk_use).await,
+                    None => None,
+                };
+                let _of_server = hub.disk_turns.take(disk_use).await;
+                Workspace::with(hub, |_, batch| {
+                    batch.limit_disk_use(disk_use);
+                    batch.posts.works.append(&mut works);
+                    batch.deliver_posts(hub, &poster, &cause, hub.env.clock().now());
+                });
+            });
+        }
+    }
+}
+
+impl Batch {
+    /// Sets what this turn may do itself, however quick or slow the disk is.
+    pub(crate) fn limit_disk_use(&mut self, most: DiskUse) {
+        self.disk_use = Some(most);
+    }
+
+    /// What this thread may do now.
+    #[inline]
+    pub(super) fn most_disk_use(&self, hub: &Hub) -> DiskUse {
+        match self.disk_use {
+            Some(most) => most,
+            None if hub.env.disk().is_slow() => DiskUse::Never,
+            None => DiskUse::Usual,
+        }
+    }
+}
+
+/// Gives messages to the service of `endpoint`, and parks those that use the disk more than `most`.
+/// Returns whether it has parked any.
+pub(super) fn serve(
+    (endpoint, service): (&Arc<Endpoint>, Arc<dyn Service>),
+    arrivals: &[Arrival<'_>],
+    by: &Publisher<'_>,
+    most: DiskUse,
+    posts: &mut Posts,
+) -> bool {
+    let (disk, disk_use) = (by.hub.env.disk(), service.disk_use());
+    if disk_use <= most && endpoint.flags() & flag::PARKED == 0 {
+        disk.step(disk_use, || service.take(arrivals, by, posts));
+        return false;
+    }
+    let (mut rest, mut has_parked) = (arrivals, false);
+    while !rest.is_empty() {
+        let alike;
+        let (line, count) = service.line_of(rest);
+        (alike, rest) = rest.split_at(count);
+        if line.disk_use > most || endpoint.has_parked(line.number) {
+            endpoint.park(line, alike, by, posts);
+            has_parked = true;
+        } else {
+            disk.step(line.disk_use, || service.clone().take(alike, by, posts));
+        }
+    }
+    has_parked
+}
+
+/// Whether a delivery to `endpoint` may wait for the disk.
+#[inline]
+pub(super) fn may_wait(endpoint: &Endpoint) -> bool {
+    let service = endpoint.service().and_then(std::sync::Weak::upgrade);
+    service.is_some_and(|service| service.disk_use() != DiskUse::Never)
+}

@@ -1,0 +1,324 @@
+//! A disk that takes no writes holds up only those who need it. The servers run on real threads, and
+//! their disk stays frozen until all others have their answers.
+
+#![allow(clippy::disallowed_types)]
+
+use nats_server::Server;
+use nats_server::base::Env;
+use nats_server::base::fs::{File, Fs, MemFs, Metadata, OpenMode};
+use nats_server::base::net::Stream;
+use nats_server::config::{Command, parse_args};
+use nats_server::logging::Logger;
+use nats_testkit::nats::{self, Decoder, Operation};
+use serde_json::{Value, json};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// After this time a test has failed.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// A request that may have no answer, as during an election, is repeated after this time.
+const RETRY: Duration = Duration::from_secs(2);
+const WORKERS: usize = 4;
+
+#[derive(Default)]
+struct Freezer {
+    is_frozen: Mutex<bool>,
+    thawed: Condvar,
+    /// The calls that have met the frozen disk.
+    stuck: watch::Sender<usize>,
+}
+
+impl Freezer {
+    fn set(&self, is_frozen: bool) {
+        *self.is_frozen.lock().unwrap() = is_frozen;
+        self.thawed.notify_all();
+    }
+
+    fn pass(&self) {
+        let is_frozen = self.is_frozen.lock().unwrap();
+        if *is_frozen {
+            self.stuck.send_modify(|stuck| *stuck += 1);
+        }
+        drop(self.thawed.wait_while(is_frozen, |is_frozen| *is_frozen));
+    }
+
+    async fn await_stuck(&self) {
+        self.stuck.subscribe().wait_for(|stuck| *stuck > 0).await.unwrap();
+    }
+}
+
+/// A file system or a file whose changes wait while it is frozen.
+struct Freezing<T>(T, Arc<Freezer>);
+
+macro_rules! forward {
+    ($waits:literal: $($name:ident($($arg:ident: $kind:ty),*) -> $result:ty;)*) => {
+        $(fn $name(&self, $($arg: $kind),*) -> io::Result<$result> {
+            if $waits {
+                self.1.pass();
+            }
+            self.0.$name($($arg),*)
+        })*
+    };
+}
+
+impl File for Freezing<Box<dyn File>> {
+    forward!(false:
+        read_at(buf: &mut [u8], offset: u64) -> usize;
+        len() -> u64;
+    );
+    forward!(true:
+        write_at(buf: &[u8], offset: u64) -> ();
+        append(buf: &[u8]) -> ();
+        append_vectored(parts: &[&[u8]]) -> ();
+        set_len(len: u64) -> ();
+        sync_data() -> ();
+        sync_all() -> ();
+    );
+}
+
+impl Fs for Freezing<MemFs> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(Freezing(self.0.open(path, mode)?, self.1.clone())))
+    }
+
+    forward!(false:
+        metadata(path: &Path) -> Metadata;
+        read_dir(path: &Path) -> Vec<PathBuf>;
+    );
+    forward!(true:
+        create_dir_all(path: &Path) -> ();
+        rename(from: &Path, to: &Path) -> ();
+        remove_file(path: &Path) -> ();
+        remove_dir(path: &Path) -> ();
+        remove_dir_all(path: &Path) -> ();
+        sync_dir(path: &Path) -> ();
+    );
+}
+
+struct Client {
+    stream: Stream,
+    input: Decoder,
+    inbox: String,
+    requests: usize,
+}
+
+impl Client {
+    async fn connect(env: &Env, server: u16) -> Self {
+        let stream = env.net().connect("127.0.0.1", 4000 + server).await.unwrap();
+        let inbox = format!("inbox.{}", env.rng().next_u64());
+        let mut client = Self { stream, input: Decoder::default(), inbox, requests: 0 };
+        client.send("CONNECT {\"verbose\":false}").await;
+        client.send(&format!("SUB {}.* inbox", client.inbox)).await;
+        client.flush().await;
+        client
+    }
+
+    async fn send(&self, line: &str) {
+        self.stream.write_all(format!("{line}\r\n").as_bytes()).await.unwrap();
+    }
+
+    async fn read<T>(&mut self, wanted: impl Fn(Operation<'_>) -> Option<T>) -> T {
+        let mut chunk = [0; 4096];
+        loop {
+            while let Some(operation) = self.input.pop() {
+                if let Some(found) = wanted(operation) {
+                    return found;
+                }
+            }
+            let read = self.stream.read(&mut chunk).await.unwrap();
+            assert!(read > 0, "the server has closed the connection");
+            self.input.push(&chunk[..read]);
+        }
+    }
+
+    async fn flush(&mut self) {
+        self.send("PING").await;
+        self.read(|operation| matches!(operation, Operation::Pong).then_some(())).await;
+    }
+
+    /// The payload of the next message to `subject`.
+    async fn next(&mut self, subject: &str) -> Vec<u8> {
+        self.read(|operation| match operation {
+            Operation::Message(it) if it.subject == subject.as_bytes() => Some(it.body.to_vec()),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Sends a request, and returns its reply subject.
+    async fn ask(&mut self, subject: &str, payload: &str) -> String {
+        self.requests += 1;
+        let reply = format!("{}.{}", self.inbox, self.requests);
+        let bytes = nats::publish(subject, &reply, "", payload.as_bytes());
+        self.stream.write_all(&bytes).await.unwrap();
+        reply
+    }
+
+    async fn try_request(&mut self, subject: &str, payload: &str) -> Option<Value> {
+        let reply = self.ask(subject, payload).await;
+        let answer = timeout(RETRY, self.next(&reply)).await.ok()?;
+        serde_json::from_slice(&answer).ok().filter(|it: &Value| it.get("error").is_none())
+    }
+
+    /// Repeats a request until it succeeds.
+    async fn request(&mut self, subject: &str, payload: &str) -> Value {
+        loop {
+            if let Some(answer) = self.try_request(subject, payload).await {
+                return answer;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn add_stream(&mut self, name: &str, storage: &str, replicas: usize) {
+        let config = json!({"name": name, "storage": storage, "num_replicas": replicas});
+        self.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string()).await;
+    }
+
+    async fn leader(&mut self, stream: &str) -> Value {
+        self.request(&format!("$JS.API.STREAM.INFO.{stream}"), "").await["cluster"]["leader"].take()
+    }
+
+    async fn move_leader(&mut self, stream: &str, server: &str) {
+        let wish = json!({"placement": {"preferred": server}}).to_string();
+        while self.leader(stream).await != server {
+            self.try_request(&format!("$JS.API.STREAM.LEADER.STEPDOWN.{stream}"), &wish).await;
+        }
+    }
+}
+
+async fn start(env: &Env, server: u16, jetstream: &str, more: &str) -> Server {
+    let config = format!(
+        "server_name: n{server}, listen: 127.0.0.1:{}\n\
+         jetstream {{ store_dir: /store, {jetstream} }}\n{more}",
+        4000 + server
+    );
+    env.fs().write(Path::new("/conf"), config.as_bytes(), 0o644).unwrap();
+    let Ok(Command::Run { options, .. }) = parse_args(env, &["-c".into(), "/conf".into()]) else {
+        panic!("not a configuration: {config}");
+    };
+    Server::start_with_log(env.clone(), Logger::none(env), *options).await.unwrap()
+}
+
+/// Runs `test` with a machine whose disk it can freeze. Another thread keeps the time, since all
+/// workers may get stuck.
+fn with_freezer(test: impl AsyncFnOnce(Env, &Freezer) + Send + 'static) {
+    let (freezer, (done, is_done)) = (Arc::<Freezer>::default(), mpsc::channel());
+    let own = freezer.clone();
+    std::thread::spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(WORKERS).enable_all().build().unwrap();
+        runtime.block_on(async {
+            let fs = Arc::new(Freezing(MemFs::default(), own.clone()));
+            test(Env::simulated_on(1, fs), &own).await;
+        });
+        done.send(()).unwrap();
+    });
+    let ended = is_done.recv_timeout(PATIENCE);
+    freezer.set(false);
+    ended.expect("the test has failed, or somebody has waited for the disk");
+}
+
+#[test]
+fn many_publishers_hold_up_nobody_else_on_a_single_server() {
+    const PUBLISHERS: usize = 200;
+    with_freezer(async |env, freezer| {
+        let server = start(&env, 1, "", "").await;
+        let mut watcher = Client::connect(&env, 1).await;
+        watcher.add_stream("MEMORY", "memory", 1).await;
+        let mut publishers = Vec::new();
+        for n in 0..PUBLISHERS {
+            let mut publisher = Client::connect(&env, 1).await;
+            publisher.add_stream(&format!("S{n}"), "file", 1).await;
+            publishers.push((publisher, Vec::new()));
+        }
+        watcher.send("SUB * all").await;
+        watcher.flush().await;
+
+        freezer.set(true);
+        for (n, (publisher, replies)) in publishers.iter_mut().enumerate() {
+            replies.push(publisher.ask(&format!("S{n}"), "").await);
+            // A subscriber gets the message although its stream is stuck.
+            watcher.next(&format!("S{n}")).await;
+            replies.push(publisher.ask(&format!("S{n}"), "").await);
+        }
+        freezer.await_stuck().await;
+        watcher.send("UNSUB all").await;
+        watcher.flush().await;
+        let mut newcomer = Client::connect(&env, 1).await;
+        newcomer.request("MEMORY", "").await;
+        // The last publisher has met a disk that was known to be slow, so its connection goes on.
+        publishers[PUBLISHERS - 1].0.flush().await;
+        assert!(*freezer.stuck.borrow() < PUBLISHERS / 2, "each stuck call holds a thread");
+
+        freezer.set(false);
+        for (publisher, replies) in &mut publishers {
+            for (seq, reply) in (1..).zip(replies) {
+                let ack: Value = serde_json::from_slice(&publisher.next(reply).await).unwrap();
+                assert_eq!(ack["seq"], seq);
+            }
+        }
+        server.shutdown().await;
+    });
+}
+
+fn routes_go_on_and_the_leader_changes(raft_log: &'static str) {
+    with_freezer(async move |env, freezer| {
+        let mut servers = Vec::new();
+        for n in 1..=3 {
+            let env = if n == 3 { env.clone() } else { env.neighbour(Arc::new(MemFs::default())) };
+            let routes = [1, 2, 3].map(|n| format!("nats://127.0.0.1:600{n}")).join(", ");
+            let cluster =
+                format!("cluster {{ name: C, listen: 127.0.0.1:600{n}, routes: [{routes}] }}");
+            servers.push(start(&env, n, &format!("raft_log: {raft_log}"), &cluster).await);
+        }
+        let (mut far, mut near) = (Client::connect(&env, 1).await, Client::connect(&env, 3).await);
+        for (name, storage, leader) in [
+            ("LED", "file", "n3"),
+            ("IDLE", "file", "n3"),
+            ("FOLLOWED", "file", "n1"),
+            ("MEMORY", "memory", "n3"),
+        ] {
+            far.add_stream(name, storage, 3).await;
+            far.move_leader(name, leader).await;
+            far.request(name, "").await;
+            near.request(name, "").await;
+        }
+
+        freezer.set(true);
+        // Both come by a route, whose reader must go on.
+        far.ask("LED", "").await;
+        far.request("FOLLOWED", "").await;
+        freezer.await_stuck().await;
+        far.ask(&format!("{}.core", near.inbox), "").await;
+        near.next(&format!("{}.core", near.inbox)).await;
+        near.request("FOLLOWED", "").await;
+        far.request("MEMORY", "").await;
+        far.request("LED", "").await;
+        while far.leader("IDLE").await == "n3" {
+            sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(far.leader("MEMORY").await, "n3");
+
+        freezer.set(false);
+        far.move_leader("LED", "n3").await;
+        near.request("LED", "").await;
+        for server in servers {
+            server.shutdown().await;
+        }
+    });
+}
+
+#[test]
+fn routes_go_on_and_the_leader_changes_with_the_shared_log() {
+    routes_go_on_and_the_leader_changes("shared");
+}
+
+#[test]
+fn routes_go_on_and_the_leader_changes_with_a_log_per_group() {
+    routes_go_on_and_the_leader_changes("per_group");
+}
