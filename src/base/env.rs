@@ -1,6 +1,7 @@
 //! [`Env`] is the server's only access to the machine.
 
 use super::cache::Cache;
+use super::disk::DiskWatch;
 use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, PipesKept, Space};
 use super::limits::OPEN_FILES_SHARE;
 use super::lock::{Mutex, Rank};
@@ -27,6 +28,7 @@ pub struct Env {
     /// `fs`, if that is a pool.
     pool: Option<FilePool>,
     space: Space,
+    disk: DiskWatch,
 }
 
 #[derive(Debug)]
@@ -47,7 +49,7 @@ struct Inner {
 
 impl Env {
     fn new(inner: Arc<Inner>, fs: Arc<dyn Fs>) -> Self {
-        Self { inner, space: Space::new(fs.clone()), fs, pool: None }
+        Self { inner, space: Space::new(fs.clone()), fs, pool: None, disk: DiskWatch::default() }
     }
 
     /// The real machine.
@@ -124,13 +126,13 @@ impl Env {
     /// The same environment, with all file operations limited by `gate`.
     pub fn gated(&self, gate: &Gate) -> Self {
         let fs = Arc::new(GatedFs::new(self.fs.clone(), gate.clone()));
-        Self { fs, pool: None, ..self.clone() }
+        Self { fs, pool: None, disk: gate.watch().clone(), ..self.clone() }
     }
 
     /// The same environment, with a [`Space`] of its own that all file operations pass.
     pub fn with_space(&self) -> Self {
         let space = Space::new(self.fs.clone());
-        Self { inner: self.inner.clone(), fs: Arc::new(space.clone()), pool: None, space }
+        Self { fs: Arc::new(space.clone()), pool: None, space, ..self.clone() }
     }
 
     /// The room on the store's volume. It has no end, unless this comes from [`Env::with_space`].
@@ -147,6 +149,11 @@ impl Env {
         let budget = usize::try_from(open_files_limit() / OPEN_FILES_SHARE).unwrap_or(usize::MAX);
         let pool = FilePool::new(self.fs, budget);
         Self { fs: Arc::new(pool.clone()), pool: Some(pool), ..self }
+    }
+
+    /// Watches the work that uses the disk.
+    pub(crate) fn disk(&self) -> &DiskWatch {
+        &self.disk
     }
 
     /// The pool of an environment from [`Env::pooled`].

@@ -22,6 +22,7 @@ mod waits;
 
 pub use extension::HubLink;
 
+use crate::base::disk::DiskUse;
 use crate::base::limits::REPORT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
@@ -230,6 +231,11 @@ impl Cluster {
 }
 
 impl Service for Cluster {
+    fn disk_use(&self) -> DiskUse {
+        // The lock of its state is held while the leader proposes.
+        DiskUse::Usual
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrival in arrivals {
             match arrival.sub.sid() {

@@ -2,7 +2,8 @@
 
 use super::recover::{Flaw, Scan};
 use super::segment::{self, Segment};
-use super::{Loss, Options, Wal};
+use super::witness::Witness;
+use super::{Options, Wal};
 use crate::base::Env;
 use crate::store::file::files::FileError;
 
@@ -20,7 +21,9 @@ impl Wal {
             scan.read(&segment, len)?;
             segments.push((segment, len));
         }
-        let is_lost = scan.settle(&mut segments, options) == Some(Loss::Damage);
+        let is_lost = !scan.has_mark();
+        Witness::read(fs, &options.dir).into_iter().for_each(|mark| scan.add_witness(mark));
+        scan.settle(&mut segments, options);
         let keys = options.keys.as_deref();
         segments.iter_mut().try_for_each(|(segment, _)| segment.read_beginning(keys))?;
         let flaws = scan.flaws.iter().map(|(at, flaw)| {

@@ -105,6 +105,10 @@ impl Scan {
         self.open_ends.retain(stays);
     }
 
+    pub(super) fn has_mark(&self) -> bool {
+        !self.marks.is_empty()
+    }
+
     /// Adds the witness's mark, if the segments have lost it.
     pub(super) fn add_witness(&mut self, (at, mark): (Position, Mark)) {
         if self.marks.last().is_none_or(|(last, _)| *last < at) {
