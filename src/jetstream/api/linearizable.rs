@@ -41,7 +41,8 @@ fn get_confirmed(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(3))?;
     let answer = messages::get(call);
     // Check after the read: a replica that has stepped down may have emptied its store to repair it.
-    if stream.is_damaged() || !stream.leads() {
+    // After a write error, the store may show a message that its disk never got.
+    if stream.is_damaged() || !stream.leads() || stream.write_error().is_some() {
         return Err(errors::CLUSTER_NOT_AVAIL);
     }
     headers::append(&mut call.headers.borrow_mut(), HEADER, LINEARIZABLE);

@@ -43,14 +43,14 @@ pub(super) fn stored_creation(account: &JsAccount, name: &str) -> Option<i64> {
 }
 
 impl Assets {
-    /// Continues the history of the meta log, or begins a new one. Returns whether there was one,
-    /// which upstream's stores lack. Blocks.
-    pub fn open_history(&self, is_doubtful: bool) -> bool {
+    /// Continues the history of the meta log, or begins a new one if the store `may_have_lost` writes.
+    /// Returns whether there was one, which upstream's stores lack. Blocks.
+    pub fn open_history(&self, may_have_lost: bool) -> bool {
         let (fs, path) =
             (self.ctx.hub.env.fs(), Group::dir(&self.ctx, META).join(Note::History.file()));
         let saved = self.note(META, Note::History).and_then(|saved| String::from_utf8(saved).ok());
         let had_one = saved.is_some();
-        let saved = saved.filter(|saved| !is_doubtful && saved.len() == HISTORY_LEN);
+        let saved = saved.filter(|saved| !may_have_lost && saved.len() == HISTORY_LEN);
         self.history.get_or_init(|| {
             saved.unwrap_or_else(|| {
                 let new = self.ctx.hub.rng().letters(HISTORY_LEN);
@@ -101,9 +101,17 @@ impl Assets {
 
     /// Saves an asset's identity in its folder and in that of its log, where they exist.
     /// `created` is the time in its `meta.inf`. Blocks.
-    pub(super) fn save_identity(&self, dir: Option<&Path>, identity: Identity, created: i64) {
+    pub(super) fn save_identity(
+        &self,
+        dir: Option<&Path>,
+        identity: Identity,
+        created: i64,
+        is_only_copy: bool,
+    ) {
         // Without its identity, an older folder would be taken for a predecessor's.
-        let is_durable = self.ctx.options.load().sync_always || created < identity.created;
+        // Nothing else tells the only copy of a stream from its successor.
+        let is_durable =
+            self.ctx.options.load().sync_always || created < identity.created || is_only_copy;
         let (group, shared) = (identity.group.clone(), self.node.shared_logs());
         let log = (!group.is_empty() && shared.is_none()).then(|| Group::dir(&self.ctx, &group));
         let history = self.history.get().cloned().unwrap_or_default();

@@ -309,7 +309,12 @@ impl Assets {
         }
         if let Ok(stream) = account.stream(name) {
             let (dir, created) = (stream.dir().filter(|_| is_in_files), stream.created.unix_ns());
-            self.save_identity(dir.as_deref(), assignment.identity(), created);
+            self.save_identity(
+                dir.as_deref(),
+                assignment.identity(),
+                created,
+                assignment.group.peers.len() == 1,
+            );
         }
         self.migrations.watch(&account.account.name, name, "");
         Ok(())
@@ -579,7 +584,7 @@ impl Assets {
             let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.node.id));
             consumer.join(&self.node, assignment, is_new).map_err(errors::consumer_create)?;
         }
-        self.save_identity(dir.as_deref(), own, consumer.created.unix_ns());
+        self.save_identity(dir.as_deref(), own, consumer.created.unix_ns(), false);
         self.migrations.watch(assignment.account(), &stream.name, name);
         Ok(())
     }

@@ -167,6 +167,11 @@ impl SharedLogs {
         self.syncs.request(number);
     }
 
+    /// Whether the machine may have lost what the last process had not synced.
+    pub fn follows_power_cut(&self) -> bool {
+        self.wal.follows_power_cut
+    }
+
     /// The groups that have a log here, running or not.
     pub fn names(&self) -> Vec<String> {
         self.wal.names()

@@ -137,8 +137,11 @@ impl Cluster {
         let status = group.status();
         let replayed = group.last_change();
         self.node.meta.lock().begin(replayed, status.is_doubtful);
-        let has_run = self.assets.open_history(status.is_doubtful);
-        self.node.meta.lock().may_lack_identities = has_run && status.is_doubtful;
+        // A meta log that was at rest is whole after a power cut, but the assets' folders need not be.
+        let may_have_lost = status.is_doubtful
+            || self.node.shared_logs().is_some_and(|logs| logs.follows_power_cut());
+        let has_run = self.assets.open_history(may_have_lost);
+        self.node.meta.lock().may_lack_identities = has_run && may_have_lost;
         let is_new = status.term == 0;
         self.node.set_meta_group(&group);
         for subject in [

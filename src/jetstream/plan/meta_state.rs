@@ -24,7 +24,7 @@ pub struct MetaState {
     pub earlier: SortedSet<i64>,
     /// The log was empty at the start, so it says nothing about the streams in the store.
     pub is_blank: bool,
-    /// This server has run on the store before, and left the log in doubt. A power cut may then have
+    /// This server has run on the store before, and may have lost writes. A power cut may then have
     /// taken the identities of folders.
     pub may_lack_identities: bool,
     /// The last entry that removed this server came while it was live.

@@ -125,6 +125,8 @@ impl Stored {
 pub struct Wal {
     env: Env,
     options: Options,
+    /// Whether the last process did not sync all that it acknowledged, and ran before a reboot.
+    pub(crate) follows_power_cut: bool,
     /// Held while space is reclaimed.
     reclaiming: Mutex<Waste>,
     /// The bytes of all segments when space was last looked at.

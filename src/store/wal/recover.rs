@@ -221,6 +221,8 @@ impl Wal {
         let wal = Self {
             env: env.clone(),
             options,
+            follows_power_cut: is_rebooted
+                && scan.marks.last().is_some_and(|it| !it.1.always_synced),
             reclaiming: Mutex::new(Rank::WalReclaim, Default::default()),
             len: 0.into(),
             erases: false.into(),
