@@ -21,7 +21,7 @@ pub use mem::MemFs;
 pub use os::OsFs;
 pub use pipes::PipesKept;
 pub use pool::FilePool;
-pub use space::{RESERVE, Space, is_no_room};
+pub use space::{Space, is_no_room};
 
 use rustix::io::Errno;
 use std::io;

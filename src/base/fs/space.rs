@@ -9,7 +9,7 @@
 //! | taking a new message | [`Space::admits`] | a little before the disk is full, and until the reserve is whole again |
 //! | a write that can wait | [`Space::has_room_for`] | if less than half of the reserve would be left |
 
-use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing};
+use super::{DirLock, File, Fs, Metadata, OpenMode, SCRATCH, Sharing};
 use crate::base::lock::{Mutex, Rank};
 use arc_swap::ArcSwapOption;
 use std::io::{self, ErrorKind};
@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The reserve's file, in the store's folder.
-pub const RESERVE: &str = ".reserve";
+/// The reserve's file, in the store's [`SCRATCH`].
+const RESERVE: &str = "reserve";
 /// The reserve has this size, or this fraction of a smaller volume.
 const RESERVE_MAX: u64 = 8 << 20;
 const RESERVE_SHARE: u64 = 16;
@@ -89,8 +89,12 @@ impl Space {
         // A step or two stay free, or each write would take back what this has just taken.
         let spare = self.free().saturating_sub(2 * wanted / STEPS);
         if held < wanted && spare > 0 {
+            _ = self.0.fs.create_dir_all(&dir.join(SCRATCH));
             // What it could not get shows in its length.
-            _ = self.0.fs.allocate(&dir.join(RESERVE), wanted.min(held.saturating_add(spare)));
+            _ = self
+                .0
+                .fs
+                .allocate(&dir.join(SCRATCH).join(RESERVE), wanted.min(held.saturating_add(spare)));
             self.0.held.store(self.reserve_len(&dir), Relaxed);
             self.look(&dir);
         }
@@ -140,7 +144,7 @@ impl Space {
     }
 
     fn reserve_len(&self, dir: &Path) -> u64 {
-        self.0.fs.metadata(&dir.join(RESERVE)).map_or(0, |found| found.len)
+        self.0.fs.metadata(&dir.join(SCRATCH).join(RESERVE)).map_or(0, |found| found.len)
     }
 
     fn look(&self, dir: &Path) {
@@ -171,8 +175,8 @@ impl Space {
         let rest = held.saturating_sub((self.0.wanted.load(Relaxed) / STEPS).max(1));
         let mode = OpenMode { write: true, ..OpenMode::default() };
         let shrink = |file: Box<dyn File>| file.set_len(rest);
-        let is_freed =
-            held > 0 && self.0.fs.open(&dir.join(RESERVE), mode).and_then(shrink).is_ok();
+        let is_freed = held > 0
+            && self.0.fs.open(&dir.join(SCRATCH).join(RESERVE), mode).and_then(shrink).is_ok();
         self.0.held.store(if is_freed { rest } else { 0 }, Relaxed);
         self.look(&dir);
         is_freed
@@ -325,6 +329,7 @@ impl Fs for Space {
         read(path: &Path) -> io::Result<Vec<u8>>;
         sync_dir(path: &Path) -> io::Result<()>;
         sync_tree(path: &Path) -> io::Result<()>;
+        sync_volumes(dirs: &[PathBuf]) -> io::Result<()>;
         sync_together(files: &[Box<dyn File>], dirs: &[PathBuf]) -> io::Result<()>;
         lock_dir(path: &Path, sharing: Sharing) -> io::Result<DirLock>;
         available(path: &Path) -> Option<u64>;
