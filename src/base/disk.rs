@@ -3,12 +3,11 @@
 //! Network threads use the disk themselves, since a hand-over would cost more than most writes. They
 //! do so in steps ([`DiskWatch::step`]). Nobody knows beforehand which call will stall, so a thread
 //! watches the steps. While one is overdue the disk [is slow](DiskWatch::is_slow), and callers leave
-//! their steps to a few tasks ([`DiskTurns`]).
+//! their work to a few blocking threads ([`DiskTurns`]).
 //!
 //! A simulation has no such thread, and its disk is never slow.
 
 use super::call::Call;
-use super::limits::LONG_STEP_TIME;
 use super::lock::{Mutex, Rank};
 use super::{long_step, tasks};
 use std::cell::Cell;
@@ -25,14 +24,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const TICK: Duration = Duration::from_millis(25);
 /// After this time a step is overdue at the latest.
 pub(crate) const OVERDUE: Duration = TICK.saturating_mul(2);
-/// While the disk is slow, a lock that is not free after this time is likely held over a file call.
-const SLOW_PATIENCE: Duration = Duration::from_millis(2);
 /// The disk is stalled after so many looks at which writes waited and none had ended.
 const TICKS_UNTIL_STALLED: u32 = 80;
 
 thread_local! {
-    /// In a step, how long it waits for a lock before it gives its worker away.
-    static PATIENCE: Cell<Option<Duration>> = const { Cell::new(None) };
+    static IS_IN_STEP: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether work may wait for the disk, or for a lock that is held over a file call.
@@ -104,8 +100,6 @@ struct State {
 #[derive(Debug)]
 struct Step {
     number: u64,
-    /// It began while the disk was quick, so maybe without a turn.
-    is_direct: bool,
     /// Tasks that only its worker would wake.
     yielded: Vec<Waker>,
 }
@@ -130,7 +124,7 @@ impl Drop for Shared {
 }
 
 impl DiskWatch {
-    /// Whether a step is overdue, or too many have begun. A new one may then take as long.
+    /// Whether a step is overdue, or too many workers are in one. A new one may then take as long.
     #[inline]
     pub(crate) fn is_slow(&self) -> bool {
         self.0.is_slow.load(Relaxed)
@@ -146,7 +140,7 @@ impl DiskWatch {
     pub(crate) fn step(&self, disk_use: DiskUse, work: impl FnOnce()) {
         let mut work = Call::new(work);
         let work = &mut || work.run(|work| work());
-        match disk_use == DiskUse::Never || patience().is_some() || !long_step::has_worker() {
+        match disk_use == DiskUse::Never || is_in_step() || !long_step::has_worker() {
             true => work(),
             false => self.watched(work),
         }
@@ -156,16 +150,15 @@ impl DiskWatch {
         struct Ended<'a>(&'a Shared, u64);
         impl Drop for Ended<'_> {
             fn drop(&mut self) {
-                PATIENCE.set(None);
+                IS_IN_STEP.set(false);
                 self.0.end(self.1);
             }
         }
         if self.0.workers.load(Relaxed) == 0 {
             self.start();
         }
-        let is_direct = !self.is_slow();
-        let _ended = Ended(&self.0, self.0.begin(is_direct));
-        PATIENCE.set(Some(if is_direct { LONG_STEP_TIME } else { SLOW_PATIENCE }));
+        let _ended = Ended(&self.0, self.0.begin());
+        IS_IN_STEP.set(true);
         work();
     }
 
@@ -188,9 +181,9 @@ impl DiskWatch {
     }
 }
 
-/// If this thread is in a step, how long it waits for a lock before it gives its worker away.
-pub(super) fn patience() -> Option<Duration> {
-    PATIENCE.get()
+/// Whether this thread is in a step.
+pub(super) fn is_in_step() -> bool {
+    IS_IN_STEP.get()
 }
 
 /// Counts something until it is dropped.
@@ -203,12 +196,12 @@ impl Drop for Counted<'_> {
 }
 
 impl Shared {
-    fn begin(&self, is_direct: bool) -> u64 {
+    fn begin(&self) -> u64 {
         let yielded = tasks::swap_yielded(Vec::new());
         let mut state = self.state.lock();
         state.begun += 1;
         let (number, asleep) = (state.begun, state.asleep.take());
-        state.steps.push(Step { number, is_direct, yielded });
+        state.steps.push(Step { number, yielded });
         self.judge(&state);
         drop(state);
         asleep.iter().for_each(Thread::unpark);
@@ -224,11 +217,14 @@ impl Shared {
         tasks::swap_yielded(step.map(|step| step.yielded).unwrap_or_default());
     }
 
+    fn pinned_max(&self) -> usize {
+        self.workers.load(Relaxed) * 3 / 4
+    }
+
     fn judge(&self, state: &State) {
-        let most = 2 * self.workers.load(Relaxed);
         let is_slow = state.steps.first().is_some_and(|oldest| oldest.number <= state.overdue)
-            || state.steps.len() >= most
-                && state.steps.iter().filter(|step| step.is_direct).count() >= most;
+            || state.steps.len() >= 2 * self.workers.load(Relaxed)
+            || self.pinned.load(Relaxed) >= self.pinned_max().max(1);
         // All connections read it, so it is not written for nothing.
         if is_slow != self.is_slow.load(Relaxed) {
             self.is_slow.store(is_slow, Relaxed);
@@ -246,12 +242,15 @@ impl Shared {
             self.writes[0].fetch_add(1, Relaxed);
             Written(&self.writes[1])
         });
-        if patience().is_none() || !long_step::is_polling() {
+        if !is_in_step() || !long_step::is_polling() {
             return call();
         }
         let others = self.pinned.fetch_add(1, Relaxed);
         let pinned = Counted(&self.pinned);
-        if others < self.workers.load(Relaxed) * 3 / 4 && !self.is_slow.load(Relaxed) {
+        if others + 1 == self.pinned_max() {
+            self.judge(&self.state.lock());
+        }
+        if others < self.pinned_max() {
             tasks::share_woken();
             return long_step::unpaid(call);
         }

@@ -134,11 +134,10 @@ fn contended<G>(rank: Rank, take: impl Fn(Option<Duration>) -> Option<G>) -> G {
 /// A long wait must not hold a worker of the runtime.
 fn wait(site: contention::Site, take: &mut dyn FnMut(Option<Duration>) -> bool) {
     contention::timed(site, || {
-        let patience = disk::patience();
-        if !take(patience.or(Some(LONG_STEP_TIME))) {
+        if !take(Some(LONG_STEP_TIME)) {
             let mut wait = || _ = long_step::run(|| take(None));
             // The steps that use the disk have a limit of their own.
-            if patience.is_some() { long_step::unpaid(wait) } else { wait() }
+            if disk::is_in_step() { long_step::unpaid(wait) } else { wait() }
         }
     });
 }

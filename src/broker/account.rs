@@ -56,7 +56,7 @@ pub struct Account {
     pub(super) waiting_chains: Arc<Tally>,
     /// The memory of its messages that wait for streams and groups in memory, and in files.
     pub(super) parked: [Arc<Tally>; 2],
-    /// Its share of [`Hub::disk_turns`](super::Hub).
+    /// Its share of the server's tasks that use the disk.
     pub(super) disk_turns: DiskTurns,
     /// The threads that its connections and consumers have in long steps.
     pub long_steps: Arc<Allowance>,

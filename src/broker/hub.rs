@@ -41,7 +41,7 @@ pub struct Hub {
     /// Marks deliveries that worker threads have decided but not written yet.
     pub rounds: Rounds,
     /// Limits the tasks that use the disk.
-    pub(crate) disk_turns: DiskTurns,
+    pub(super) disk_turns: DiskTurns,
     /// Publishers skip a subscriber that is far behind instead of waiting for it
     /// (`no_fast_producer_stall`).
     pub no_stall: AtomicBool,

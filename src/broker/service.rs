@@ -200,7 +200,7 @@ fn publish_dyn(hub: &Arc<Hub>, by: &Arc<Endpoint>, fill: &mut dyn FnMut(&mut Pos
 }
 
 /// Like [`publish`], in a task that does only work of this `disk_use` and has a turn for it
-/// ([`Hub::disk_turns`]). Other tasks get what may wait for the disk more often.
+/// ([`Hub::use_disk`]). Other tasks get what may wait for the disk more often.
 pub(crate) fn publish_using(
     hub: &Arc<Hub>,
     by: &Arc<Endpoint>,

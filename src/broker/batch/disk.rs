@@ -52,14 +52,32 @@ impl Left {
                     Some(account) => account.disk_turns.take(disk_use).await,
                     None => None,
                 };
-                let _of_server = hub.disk_turns.take(disk_use).await;
-                Workspace::with(hub, |_, batch| {
-                    batch.limit_disk_use(disk_use);
-                    batch.posts.works.append(&mut works);
-                    batch.deliver_posts(hub, &poster, &cause, hub.env.clock().now());
-                });
+                let work = move |hub: &Arc<Hub>| {
+                    Workspace::with(hub, |_, batch| {
+                        batch.limit_disk_use(disk_use);
+                        batch.posts.works.append(&mut works);
+                        batch.deliver_posts(hub, &poster, &cause, hub.env.clock().now());
+                    });
+                };
+                hub.use_disk(disk_use, work).await;
             });
         }
+    }
+}
+
+impl Hub {
+    /// Runs `work` in a turn at the disk; on a blocking thread while that is slow.
+    pub(crate) async fn use_disk(
+        self: &Arc<Self>,
+        disk_use: DiskUse,
+        work: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) {
+        let turn = self.disk_turns.take(disk_use).await;
+        if turn.is_none() || !self.env.disk().is_slow() {
+            return work(self);
+        }
+        let hub = self.clone();
+        self.tasks.blocking(move || work(&hub)).await;
     }
 }
 

@@ -169,32 +169,36 @@ impl Deadlines {
         self.lanes.lock().get_mut(lane).filter(|_| matches!(lane.0, Lane::Groups(_)))?.pop_front()
     }
 
+    /// Calls an owner, and the groups that can share its delivery.
+    fn call(&self, hub: &Arc<Hub>, lane: &Line, owner: &Weak<dyn Timed>) {
+        let (Some(owner), clock) = (owner.upgrade(), hub.env.clock()) else { return };
+        let (by, now) = (owner.publisher(), clock.now());
+        let call = || {
+            service::publish_using(hub, &by, lane.1, &mut |posts| {
+                owner.clone().due(now, posts);
+                let others =
+                    std::iter::from_fn(|| self.next_group_of(lane)).take(GROUPS_TOGETHER - 1);
+                for other in others.filter_map(|other| other.upgrade()) {
+                    other.due(clock.now(), posts);
+                    if clock.now().since(now) >= TURN_TIME {
+                        break;
+                    }
+                }
+            });
+        };
+        if catch_unwind(AssertUnwindSafe(call)).is_err() {
+            // The owner's `Debug` output reaches the state of all accounts.
+            hub.log.error(format_args!("A timer of JetStream panicked"));
+        }
+    }
+
     /// Calls the owners of a lane until none is due.
     async fn serve(self: Arc<Self>, hub: Arc<Hub>, lane: Line) {
         let clock = hub.env.clock();
         let mut turn = clock.now();
         while let Some(owner) = self.next_of(&lane) {
-            let disk_turn = hub.disk_turns.take(lane.1).await;
-            let Some(owner) = owner.upgrade() else { continue };
-            let (by, now) = (owner.publisher(), clock.now());
-            let call = || {
-                service::publish_using(&hub, &by, lane.1, &mut |posts| {
-                    owner.clone().due(now, posts);
-                    let others =
-                        std::iter::from_fn(|| self.next_group_of(&lane)).take(GROUPS_TOGETHER - 1);
-                    for other in others.filter_map(|other| other.upgrade()) {
-                        other.due(clock.now(), posts);
-                        if clock.now().since(now) >= TURN_TIME {
-                            break;
-                        }
-                    }
-                });
-            };
-            if catch_unwind(AssertUnwindSafe(call)).is_err() {
-                // The owner's `Debug` output reaches the state of all accounts.
-                hub.log.error(format_args!("A timer of JetStream panicked"));
-            }
-            drop(disk_turn);
+            let (own, its) = (self.clone(), lane.clone());
+            hub.use_disk(lane.1, move |hub| own.call(hub, &its, &owner)).await;
             if clock.now().since(turn) >= TURN_TIME {
                 tasks::yield_now().await;
                 turn = clock.now();
