@@ -114,6 +114,17 @@ fn a_follower_on_a_full_disk_catches_up_by_itself() {
 }
 
 #[test]
+#[should_panic(expected = "no answer")]
+fn known_issue_a_leader_does_not_tell_that_its_followers_are_full() {
+    with_small_volumes(async |cluster| {
+        let at = leader(&cluster.create(3).await);
+        [1, 2].iter().for_each(|next| cluster.hosts()[(at + next) % 3].fill_disk(0, false));
+        cluster.flood(40).await;
+        assert!(cluster.publish_large().await["error"].is_object(), "no answer");
+    });
+}
+
+#[test]
 fn an_idle_stream_keeps_no_log_and_causes_no_writes() {
     with_cluster(async |cluster| {
         cluster.create(3).await;

@@ -53,23 +53,35 @@ fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
     }
 }
 
-#[test]
-fn two_of_three_serve_after_a_power_cut_at_rest() {
-    with_cluster(async |cluster| {
+fn cut_power_at_rest_and_start_two(setting: &'static str) {
+    with_cluster(async move |cluster| {
         for at in 0..3 {
             cluster.servers[at].0.die(Death::Kill);
-            cluster.servers[at] = start_syncing(cluster.servers[at].0.host().start(), "").await;
+            cluster.servers[at] =
+                start_syncing(cluster.servers[at].0.host().start(), setting).await;
         }
         cluster.world.sleep(SETTLE).await;
         cluster.create(3).await;
         assert_eq!(cluster.publish().await, Some(1));
         cluster.servers.iter().for_each(|(process, _)| process.die(Death::PowerCut));
         for at in 0..2 {
-            cluster.servers[at] = start_syncing(cluster.servers[at].0.host().start(), "").await;
+            cluster.servers[at] =
+                start_syncing(cluster.servers[at].0.host().start(), setting).await;
         }
         cluster.world.sleep(SETTLE).await;
-        assert_eq!(cluster.publish().await, Some(2));
+        assert_eq!(cluster.publish().await, Some(2), "two of three do not serve");
     });
+}
+
+#[test]
+fn two_of_three_serve_after_a_power_cut_at_rest() {
+    cut_power_at_rest_and_start_two("");
+}
+
+#[test]
+#[should_panic(expected = "two of three do not serve")]
+fn known_issue_a_log_of_its_own_is_in_doubt_after_any_power_cut() {
+    cut_power_at_rest_and_start_two("raft_log: per_group");
 }
 
 #[test]
