@@ -266,7 +266,7 @@ fn many_publishers_hold_up_nobody_else_on_a_single_server() {
     });
 }
 
-fn routes_go_on_and_the_leader_changes(raft_log: &'static str) {
+fn routes_go_on_and_the_leader_changes(raft_log: &'static str, has_memory: bool) {
     with_freezer(async move |env, freezer| {
         let mut servers = Vec::new();
         for n in 1..=3 {
@@ -277,12 +277,13 @@ fn routes_go_on_and_the_leader_changes(raft_log: &'static str) {
             servers.push(start(&env, n, &format!("raft_log: {raft_log}"), &cluster).await);
         }
         let (mut far, mut near) = (Client::connect(&env, 1).await, Client::connect(&env, 3).await);
-        for (name, storage, leader) in [
+        let streams = [
             ("LED", "file", "n3"),
             ("IDLE", "file", "n3"),
             ("FOLLOWED", "file", "n1"),
             ("MEMORY", "memory", "n3"),
-        ] {
+        ];
+        for &(name, storage, leader) in &streams[..3 + usize::from(has_memory)] {
             far.add_stream(name, storage, 3).await;
             far.move_leader(name, leader).await;
             far.request(name, "").await;
@@ -297,12 +298,14 @@ fn routes_go_on_and_the_leader_changes(raft_log: &'static str) {
         far.ask(&format!("{}.core", near.inbox), "").await;
         near.next(&format!("{}.core", near.inbox)).await;
         near.request("FOLLOWED", "").await;
-        far.request("MEMORY", "").await;
+        if has_memory {
+            far.request("MEMORY", "").await;
+        }
         far.request("LED", "").await;
         while far.leader("IDLE").await == "n3" {
             sleep(Duration::from_millis(20)).await;
         }
-        assert_eq!(far.leader("MEMORY").await, "n3");
+        assert!(!has_memory || far.leader("MEMORY").await == "n3");
 
         freezer.set(false);
         far.move_leader("LED", "n3").await;
@@ -315,10 +318,15 @@ fn routes_go_on_and_the_leader_changes(raft_log: &'static str) {
 
 #[test]
 fn routes_go_on_and_the_leader_changes_with_the_shared_log() {
-    routes_go_on_and_the_leader_changes("shared");
+    routes_go_on_and_the_leader_changes("shared", true);
+}
+
+#[test]
+fn routes_go_on_and_the_leader_changes_without_groups_in_memory() {
+    routes_go_on_and_the_leader_changes("shared", false);
 }
 
 #[test]
 fn routes_go_on_and_the_leader_changes_with_a_log_per_group() {
-    routes_go_on_and_the_leader_changes("per_group");
+    routes_go_on_and_the_leader_changes("per_group", true);
 }

@@ -15,6 +15,7 @@ use crate::base::disk::DiskTurns;
 use crate::base::limits::DISK_TURNS;
 use crate::base::limits::{MAX_CONTROL_LINE, PEER_LINE_FACTOR};
 use crate::base::sorted::SortedMap;
+use crate::base::tally::Tally;
 use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
@@ -42,6 +43,8 @@ pub struct Hub {
     pub rounds: Rounds,
     /// Limits the tasks that use the disk.
     pub(super) disk_turns: DiskTurns,
+    /// The Raft groups that can go on while the disk stalls.
+    pub(crate) groups_in_memory: Arc<Tally>,
     /// Publishers skip a subscriber that is far behind instead of waiting for it
     /// (`no_fast_producer_stall`).
     pub no_stall: AtomicBool,
@@ -146,6 +149,7 @@ impl Hub {
             stats: ServerStats::default(),
             rounds: Rounds::default(),
             disk_turns: DiskTurns::new(DISK_TURNS.1),
+            groups_in_memory: Arc::default(),
             no_stall: AtomicBool::new(false),
             no_match_cache: AtomicBool::new(false),
             peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),

@@ -1,8 +1,9 @@
 //! Decides who waits for the disk.
 //!
-//! A client's reader uses the disk itself, unless that is slow. The reader of another server never
-//! does, since it serves many clients and cannot know which call will stall. It leaves such work to a
-//! task, which the runtime runs next on the same thread.
+//! A client's reader uses the disk itself, unless that is slow. So does that of the system account's
+//! route, on a server without groups in memory. The other readers of servers never do, since they serve
+//! many clients and cannot know which call will stall. They leave such work to a task, which the runtime
+//! runs next on the same thread.
 
 use super::{Batch, Publisher};
 use crate::base::disk::DiskUse;

@@ -33,6 +33,11 @@ pub(in crate::conn) trait Dialect {
     /// Called at the start of each read.
     fn begin(&mut self) -> Rules;
 
+    /// Whether the reader may wait for the disk like a client's, since it holds up nobody who could do without.
+    fn may_use_disk(&self) -> bool {
+        false
+    }
+
     /// Handles an operation. Returns an event if reading has to pause for it.
     fn operation(&mut self, read: &mut Read<'_>, op: Op<'_>) -> Option<Event>;
 }
@@ -221,7 +226,9 @@ impl Reader {
         }
         input.poll_turn(cx, hub, endpoint, |data, batch| {
             let now = hub.env.clock().now();
-            batch.limit_disk_use(DiskUse::Never);
+            if !dialect.may_use_disk() {
+                batch.limit_disk_use(DiskUse::Never);
+            }
             let read = Read { batch, now, connection, source, accounts, key, data, at: 0 };
             read.process(dialect)
         })

@@ -111,6 +111,14 @@ impl Dialect for Session<'_> {
         Rules { names, registered: self.registered, max_payload: None }
     }
 
+    /// The system account's route carries the Raft groups. Leaving their work to tasks costs a fifth of
+    /// their throughput, which is only worth it for groups in memory.
+    fn may_use_disk(&self) -> bool {
+        let ctx = &self.route.ctx;
+        ctx.hub.groups_in_memory.holders() == 0
+            && ctx.accounts.system().is_some_and(|system| system.name == self.own)
+    }
+
     #[inline]
     fn operation(&mut self, read: &mut Read<'_>, op: Op<'_>) -> Option<Event> {
         let (route, registered) = (self.route, self.registered);

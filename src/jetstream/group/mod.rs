@@ -35,7 +35,7 @@
 //! A group has no task or thread. The thread that brings a message, a proposal or a deadline drives
 //! it: the core decides, its actions run under the group's lock, and messages to peers leave in
 //! order. The owner gets commits afterwards, without that lock. Only input that may cause a sync
-//! goes to a blocking thread. The broker keeps the readers of routes from driving it themselves.
+//! goes to a blocking thread.
 
 mod actions;
 mod beats;
@@ -83,6 +83,7 @@ use crate::base::call::Call;
 use crate::base::disk::DiskUse;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Held;
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::common::footprint::Footprint;
 use crate::jetstream::common::request::CededTerm;
@@ -133,6 +134,8 @@ pub struct Group {
     mailbox: Mailbox,
     /// Whether work under its lock may wait for the disk.
     disk_use: DiskUse,
+    /// Counts it among the server's groups in memory, if it is one.
+    _in_memory: Option<Held>,
     state: Mutex<State>,
     last_health: Mutex<Option<Health>>,
     /// See [`Group::is_progressing`]; `None` if an earlier process was assigned this member.
@@ -270,6 +273,7 @@ impl Group {
             owner,
             dispatcher: EventDispatcher::new(me, disk_use),
             disk_use,
+            _in_memory: (disk_use == DiskUse::Rare).then(|| ctx.hub.groups_in_memory.hold()),
             mailbox: Mailbox::default(),
             state: Mutex::new(
                 Rank::Group,
