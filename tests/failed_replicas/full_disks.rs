@@ -114,13 +114,26 @@ fn a_follower_on_a_full_disk_catches_up_by_itself() {
 }
 
 #[test]
-#[should_panic(expected = "no answer")]
-fn known_issue_a_leader_does_not_tell_that_its_followers_are_full() {
+fn a_leader_on_a_full_disk_hands_over() {
     with_small_volumes(async |cluster| {
         let at = leader(&cluster.create(3).await);
-        [1, 2].iter().for_each(|next| cluster.hosts()[(at + next) % 3].fill_disk(0, false));
+        cluster.hosts()[at].fill_disk(0, false);
+        cluster.world.sleep(4000 * MILLI).await;
+        assert_eq!(cluster.publish().await, Some(1));
+    });
+}
+
+#[test]
+fn a_leader_refuses_what_its_full_followers_could_not_store() {
+    with_small_volumes(async |cluster| {
+        let at = leader(&cluster.create(3).await);
         cluster.flood(40).await;
-        assert!(cluster.publish_large().await["error"].is_object(), "no answer");
+        [1, 2].iter().for_each(|next| cluster.hosts()[(at + next) % 3].fill_disk(0, false));
+        cluster.world.sleep(2000 * MILLI).await;
+        cluster.flood(40).await;
+        assert_refused(&cluster.publish_large().await);
+        assert_eq!(cluster.ask("$JS.API.STREAM.PURGE.S", json!({})).await["success"], true);
+        assert!(cluster.publish().await.is_some());
     });
 }
 

@@ -105,6 +105,11 @@ impl Space {
         self.0.free.load(Relaxed).saturating_sub(self.0.written.load(Relaxed))
     }
 
+    /// Free bytes with the reserve.
+    pub fn left(&self) -> u64 {
+        self.free().saturating_add(self.0.held.load(Relaxed))
+    }
+
     /// Bytes of new messages that may be taken. A replicated one is written twice.
     pub fn admitted(&self) -> u64 {
         let wanted = self.0.wanted.load(Relaxed);
@@ -118,8 +123,7 @@ impl Space {
     /// Like [`Space::admitted`], for messages that lead to more room. They may take a quarter of the
     /// reserve.
     pub fn admitted_with_reserve(&self) -> u64 {
-        let all = self.free().saturating_add(self.0.held.load(Relaxed));
-        all.saturating_sub(self.0.wanted.load(Relaxed) / 4 * 3) / 2
+        self.left().saturating_sub(self.0.wanted.load(Relaxed) / 4 * 3) / 2
     }
 
     /// Whether new messages of this size may be taken.
@@ -129,8 +133,7 @@ impl Space {
 
     /// Whether a write that can wait should be made now.
     pub fn has_room_for(&self, bytes: u64) -> bool {
-        let all = self.free().saturating_add(self.0.held.load(Relaxed));
-        bytes.saturating_add(self.0.wanted.load(Relaxed) / 2) <= all
+        bytes.saturating_add(self.0.wanted.load(Relaxed) / 2) <= self.left()
     }
 
     /// Whether so little is free that each gain counts.

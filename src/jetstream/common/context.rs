@@ -3,6 +3,7 @@
 use crate::base::fs::{FilePool, is_no_room};
 use crate::base::limits::MAX_PAYLOAD;
 use crate::base::share::ThreadShare;
+use crate::base::sorted::SortedMap;
 use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Endpoint, Hub, service};
 use crate::config::feature_flags::Features;
@@ -76,6 +77,9 @@ pub struct Context {
     pub usage: Usage,
     /// What streams in memory really take.
     pub memory: Arc<MemoryBudget>,
+    /// The streams, by account and name, of whose replicas too few have room on their disks; with one
+    /// of the servers that has none.
+    pub(crate) short_replicas: ArcSwap<SortedMap<(String, String), String>>,
     /// Bytes that streams have reserved.
     pub reservations: Reservations,
     /// Timers of streams and consumers.
@@ -154,6 +158,7 @@ impl Context {
             elections: ThreadShare::new(tasks, ELECTION_THREADS),
             usage: Usage::default(),
             memory: Arc::default(),
+            short_replicas: ArcSwap::default(),
             reservations: Reservations::default(),
             deadlines: Arc::default(),
             max_payload: AtomicUsize::new(MAX_PAYLOAD),

@@ -142,7 +142,8 @@ impl AccountContext {
             StorageType::Memory => "memory",
         };
         if grown + size > self.disk_room(stream) {
-            return Err(errors::disk_full(&self.ctx.identity.name));
+            let other = self.full_replica(stream);
+            return Err(errors::disk_full(other.as_ref().unwrap_or(&self.ctx.identity.name)));
         }
         let log = &self.ctx.hub.log;
         if grown + size > self.account_room(stream).ok_or(errors::NO_LIMITS)? {
@@ -200,8 +201,15 @@ impl AccountContext {
             _ if matches!(&*stream.name, "$MQTT_sess" | "$MQTT_out") => {
                 space.admitted_with_reserve()
             }
+            StorageType::File if self.full_replica(stream).is_some() => 0,
             StorageType::File => space.admitted(),
         }
+    }
+
+    /// Another server with a full disk, if that leaves a stream no majority with room.
+    fn full_replica(&self, stream: &StreamConfig) -> Option<String> {
+        let short = Some(self.ctx.short_replicas.load()).filter(|short| !short.is_empty())?;
+        short.get(&(self.account.name.clone(), stream.name.clone())).cloned()
     }
 
     /// The account's limit for a stream's kind of storage, in bytes.

@@ -50,7 +50,7 @@ impl Groups {
         }
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<Arc<Group>> {
+    pub(in crate::jetstream) fn get(&self, name: &str) -> Option<Arc<Group>> {
         self.by_name.lock().get(name)?.upgrade()
     }
 

@@ -8,12 +8,14 @@
 //! | `leader.rs` | proposing changes, with the decisions of `plan` |
 //! | `assignments.rs` | upstream's servers have their own consumers assigned and deleted |
 //! | `results.rs` | reports of assignments that a server failed to run |
+//! | `full_disks.rs` | leaving the lead of streams to servers with room |
 //! | `memory.rs` | holding back streams whose replica is short of memory |
 //! | `waits.rs` | telling operators for which servers a group waits |
 //! | `extension.rs` | a leaf node's part in the meta group of its hub |
 
 mod assignments;
 mod extension;
+mod full_disks;
 mod leader;
 mod memory;
 mod owner;
@@ -22,10 +24,12 @@ mod waits;
 
 pub use extension::HubLink;
 
+use crate::base::Mono;
 use crate::base::disk::DiskUse;
 use crate::base::limits::REPORT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
+use crate::base::sorted::SortedMap;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Posts, Service, service};
 use crate::jetstream::assets::accounts::EnabledAccounts;
@@ -86,6 +90,8 @@ pub struct Cluster {
     /// Threads for what other servers report about streams and consumers, which may be thousands.
     reports: ThreadShare,
     failed_creations: Mutex<results::FailedCreations>,
+    /// Until when each other server's disk counts as full.
+    full_disks: Mutex<SortedMap<PeerId, Mono>>,
     /// The names of the members, as they were saved last.
     names: ArcSwap<Vec<String>>,
     endpoint: Arc<Endpoint>,
@@ -106,6 +112,7 @@ impl Cluster {
             deciding: Mutex::new(Rank::Deciding, ()),
             reports: ThreadShare::new(&ctx.tasks, REPORT_THREADS_MAX),
             failed_creations: Mutex::new(Rank::Leaf, results::FailedCreations::new()),
+            full_disks: Mutex::new(Rank::Leaf, SortedMap::new()),
             names: ArcSwap::default(),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
         })
@@ -156,6 +163,7 @@ impl Cluster {
             CONSUMER_CREATE,
             CONSUMER_DELETE,
             memory::OVERDRAWN,
+            full_disks::FULL,
         ] {
             self.node.subscribe(&self.endpoint, subject, subject);
         }
@@ -178,6 +186,7 @@ impl Cluster {
             self.run_upkeep(),
             self.time_out_confirmation(),
             self.report_lack_of_memory(),
+            self.tend_full_disks(),
             self.report_waits()
         );
     }
@@ -266,6 +275,11 @@ impl Service for Cluster {
                 memory::OVERDRAWN => {
                     let (cluster, peer) = (self.clone(), PeerId::decode(arrival.payload));
                     self.reports.spawn(move || peer.into_iter().for_each(|it| cluster.spare(it)));
+                }
+                full_disks::FULL => {
+                    PeerId::decode(arrival.payload)
+                        .into_iter()
+                        .for_each(|it| self.note_full_disk(it));
                 }
                 USAGE => self.assets.take_usage(arrival),
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),

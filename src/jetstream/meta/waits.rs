@@ -41,7 +41,7 @@ impl Cluster {
         waits.then(|| Wait { away, rescue: (group.name == META).then_some(doubt.quorum) })
     }
 
-    fn is_away(&self, id: PeerId) -> bool {
+    pub(super) fn is_away(&self, id: PeerId) -> bool {
         let peers = self.node.peers();
         id != self.node.id
             && (peers.get(id).is_none_or(|peer| peer.offline) || self.node.lacks_route(&peers, id))

@@ -47,7 +47,7 @@ impl Wal {
 
     /// The live bytes above which the owner should remove entries early.
     pub fn live_max(&self) -> u64 {
-        LIVE_MAX.min(self.budget() / 2)
+        if self.env.space().admits(0) { LIVE_MAX.min(self.budget() / 2) } else { 0 }
     }
 
     /// Has what was removed so far leave the disk within seconds.
@@ -134,7 +134,8 @@ impl Wal {
         let mut copied = 0;
         let fits = |number: &u32| {
             copied += index.usage(*number).live;
-            *number <= due && (copied == 0 || space.has_room_for(copied))
+            // The copy may use the reserve, since it frees more. Groups write meanwhile.
+            *number <= due && copied <= space.left() / 2
         };
         numbers().take_while(fits).last()
     }

@@ -147,14 +147,16 @@ async fn one_that_nobody_knows_leaves(cx: Cx) {
     let mut cluster = cluster(&cx, 3).await;
     let gone = cluster.follower().await;
     let id = peer_id(&cluster, gone).await;
-    // Names are not stored: whoever restarts knows the IDs only.
+    // Upstream stores no names: whoever restarts knows the IDs only.
     cluster.stop_all().await;
     for at in (0..3).filter(|&at| at != gone) {
         cluster.start(at).await;
     }
     cluster.ready().await;
+    // docs/deviations.md, remove-by-name.
+    let by_name = cx.on_upstream().then(|| json!({"peer": named(gone)}));
     for request in
-        [json!({"peer": named(gone)}), json!({"peer": named(gone), "peer_id": "some_bad_id"})]
+        by_name.into_iter().chain([json!({"peer": named(gone), "peer_id": "some_bad_id"})])
     {
         assert_eq!(remove(&cluster, request).await["error"]["err_code"], 10044);
     }

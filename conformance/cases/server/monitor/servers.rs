@@ -28,6 +28,7 @@ async fn connections_and_routes(cx: Cx) {
     let mut c = second.raw_connected().await;
     c.send("SUB hello.bar 1\r\n").await;
     c.flush().await;
+    eventually(PATIENCE, async || first.json("/routez").await["num_routes"] == 3).await;
     for (query, field) in
         [("", ""), ("?subs=1", "subscriptions_list"), ("?subs=detail", "subscriptions_list_detail")]
     {
