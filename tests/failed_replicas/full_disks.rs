@@ -73,6 +73,11 @@ fn a_full_disk_refuses_messages_and_serves_all_else_also_after_a_restart() {
             cluster.flood(40).await;
             cluster.hosts().iter().for_each(|host| host.fill_disk(0, false));
             cluster.restart_all(is_clean, |host| host.fill_disk(0, false)).await;
+            assert!(cluster.unhealthy().await.is_empty());
+            // The Raft logs have made room by then.
+            cluster.world.sleep(5 * SETTLE).await;
+            cluster.hosts().iter().for_each(|host| host.fill_disk(0, false));
+            cluster.world.sleep(2000 * MILLI).await;
             assert_refused(&cluster.publish_large().await);
             assert!(cluster.unhealthy().await.is_empty());
             let got = cluster.ask("$JS.API.STREAM.MSG.GET.S", json!({"seq": 40})).await;
