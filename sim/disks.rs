@@ -73,7 +73,9 @@ pub fn damage(sim: &Sim, node: &Node) {
     // What a stream's block has lost can pass for deleted, and a server does not start without any
     // segment of its shared log (docs/known-issues.md).
     let is_block = name(path).ends_with(".blk") && !path.iter().any(|part| part == "_js_");
-    let is_segment = |path: &Path| name(path).ends_with(".wal");
+    let is_segment = |path: &Path| {
+        name(path).ends_with(".wal") && path.parent().is_some_and(|it| it.ends_with("_wal_"))
+    };
     let is_only_segment =
         is_segment(path) && files.iter().filter(|it| is_segment(&it.0)).count() == 1;
     match if sim.plan.cuts_files && !is_block { sim.world.below(3) } else { 0 } {

@@ -11,6 +11,8 @@ use std::sync::mpsc;
 
 /// The seeds of `cargo test`.
 const KNOWN: &str = include_str!("seeds.txt");
+/// Those that it counts as failing.
+const KNOWN_FAULTS: &str = include_str!("known_faults.txt");
 /// One of this many seeds runs twice.
 const REPEATED_ONE_IN: u64 = 20;
 /// A run that takes longer hangs.
@@ -91,8 +93,18 @@ pub fn compare(seed: u64) -> bool {
     differing.is_none()
 }
 
+fn listed(text: &str) -> impl Iterator<Item = u64> {
+    text.lines().filter_map(|line| line.split('#').next()?.trim().parse().ok())
+}
+
 pub fn known_seeds() -> bool {
-    let seeds = KNOWN.lines().filter_map(|line| line.split('#').next()?.trim().parse().ok());
+    for seed in listed(KNOWN_FAULTS) {
+        match report(seed).failure {
+            Some(failure) => println!("seed {seed} failed for a known fault: {failure}"),
+            None => println!("seed {seed} no longer shows its known fault"),
+        }
+    }
+    let seeds = listed(KNOWN);
     let jobs = nats_server::base::container::cores(&Env::os()) as u64;
     // Without optimisation a seed can take half a minute, so CI runs another third each day.
     let part =
