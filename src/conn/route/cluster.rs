@@ -12,14 +12,16 @@ type Urls = fn(&ServerInfo) -> &[String];
 
 impl Context {
     /// Adopts a peer's cluster name if the local name is dynamic and the peer's is configured or
-    /// sorts later. `chosen` means that the peer's name is dynamic. Returns whether it was adopted.
-    pub(super) fn joins_cluster(&self, name: &str, chosen: bool) -> bool {
+    /// sorts later. `chosen` means that the peer's name is dynamic. Calls `joined` if it was adopted.
+    /// Returns whether the names agree now: another route may have brought the same one meanwhile.
+    pub(super) fn joins_cluster(&self, name: &str, chosen: bool, joined: impl FnOnce()) -> bool {
         let Some(routes) = self.routes.as_ref().filter(|_| name.as_bytes() != NO_CLUSTER) else {
             return false;
         };
-        let mut joins = false;
+        let (mut agrees, mut joins) = (false, false);
         routes.rename(|own| {
-            joins = own.cluster_dynamic && (!chosen || own.cluster.as_str() < name);
+            agrees = own.cluster == name;
+            joins = !agrees && own.cluster_dynamic && (!chosen || own.cluster.as_str() < name);
             if joins {
                 name.clone_into(&mut own.cluster);
                 own.cluster_dynamic = chosen;
@@ -28,8 +30,9 @@ impl Context {
         if joins {
             self.hub.log.info(format_args!("Cluster name updated to {name}"));
             self.rename_cluster(name);
+            joined();
         }
-        joins
+        agrees || joins
     }
 
     pub(super) fn rename_cluster(&self, name: &str) {

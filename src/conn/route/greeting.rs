@@ -106,10 +106,10 @@ impl Route {
             return self.end(CloseReason::DuplicateRoute, own_address.is_none());
         }
         if !info.cluster.is_empty() && info.cluster != own.cluster {
-            if !self.ctx.joins_cluster(&info.cluster, info.cluster_dynamic) {
+            let joined = || self.leave_others(&info.server_id);
+            if !self.ctx.joins_cluster(&info.cluster, info.cluster_dynamic, joined) {
                 return self.end(CloseReason::ClusterNameConflict, false);
             }
-            self.leave_others(&info.server_id);
         }
         if !solicited && info.server_name == own.server_name {
             let name = &info.server_name;

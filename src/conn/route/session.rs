@@ -83,14 +83,14 @@ impl Route {
             return refuse(text, CloseReason::ProtocolViolation);
         }
         if said.cluster != own.cluster {
-            if !self.ctx.joins_cluster(&said.cluster, said.cluster_dynamic) {
+            let joined = || self.leave_others(&said.name);
+            if !self.ctx.joins_cluster(&said.cluster, said.cluster_dynamic, joined) {
                 let (theirs, ours) = (&said.cluster, &own.cluster);
                 let text = format!(
                     "Rejecting connection, cluster name {theirs:?} does not match {ours:?}"
                 );
                 return refuse(&text, CloseReason::ClusterNameConflict);
             }
-            self.leave_others(&said.name);
         }
         self.ctl().said_id = said.name;
         Ok(())
