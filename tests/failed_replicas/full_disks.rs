@@ -133,6 +133,8 @@ fn a_leader_refuses_what_its_full_followers_could_not_store() {
     with_small_volumes(async |cluster| {
         let at = leader(&cluster.create(3).await);
         cluster.flood(40).await;
+        // The followers' Raft logs have no room to give back after that.
+        cluster.world.sleep(5 * SETTLE).await;
         [1, 2].iter().for_each(|next| cluster.hosts()[(at + next) % 3].fill_disk(0, false));
         cluster.world.sleep(2000 * MILLI).await;
         cluster.flood(40).await;

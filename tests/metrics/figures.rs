@@ -84,6 +84,10 @@ fn consumers_have_the_numbers_of_their_information() {
             _ => client.send(format!("UNSUB {sid}\r\n")),
         }
         client.flush();
+        eventually("the push consumer has delivered what it may", || {
+            let info = client.api_ok("CONSUMER.INFO.S.full", &Value::Null);
+            (info["num_ack_pending"] == 2).then_some(())
+        });
         // The scrape comes first, since a request for information brings the numbers up to date.
         let scrape = Scrape::of(&server, "consumers=true");
         for name in ["idle", "late", "filtered", "full", "waits"] {
