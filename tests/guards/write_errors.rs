@@ -50,6 +50,9 @@ fn its_other_replicas_take_over() {
         let elected = |other: &Server| other.log().contains("new stream leader for 'A > S'");
         others.any(elected).then_some(())
     });
-    assert!(client.request("S", "", "m").json()["seq"].is_u64());
+    let answer = eventually("the new leader's subscription has crossed the route", || {
+        Some(client.request("S", "", "m")).filter(|it| !it.headers.starts_with("NATS/1.0 503"))
+    });
+    assert!(answer.json()["seq"].is_u64());
     assert_others_go_on(leader, 3);
 }
