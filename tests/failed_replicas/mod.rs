@@ -50,12 +50,17 @@ async fn start(process: Process) -> (Process, Server) {
 }
 
 async fn start_syncing(process: Process, setting: &str) -> (Process, Server) {
-    let (env, name) = (process.env(), process.host().name());
+    let name = process.host().name();
     let config = format!(
         "server_name: {name}, http_port: 8222, mqtt {{ port: 1883 }}
          jetstream {{ store_dir: /data, {setting} }}
          cluster {{ name: C, port: 6222, routes: [nats://n0:6222, nats://n1:6222, nats://n2:6222] }}"
     );
+    start_with(process, config).await
+}
+
+async fn start_with(process: Process, config: String) -> (Process, Server) {
+    let env = process.env();
     let server = within(&process, async move {
         env.fs().write(Path::new("/conf"), config.as_bytes(), 0o600).unwrap();
         let args = ["-c".into(), "/conf".into()];

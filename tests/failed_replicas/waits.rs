@@ -1,17 +1,16 @@
 //! A group that waits for a dead server, because others are in doubt, names it and the way out.
 
-use super::{Cluster, SETTLE, with_cluster, within};
+use super::{Cluster, SETTLE, start_with, with_cluster};
 use nats_server::Server;
 use nats_server::base::fs::Fs;
 use nats_server::base::sim::{Death, Process};
-use nats_server::config::{Command, parse_args};
 use nats_testkit::nats;
 use serde_json::{Value, json};
 use std::path::Path;
 
 /// Starts a server of `size` that has a user in the system account, and logs to `/log`.
 async fn start(process: Process, size: usize) -> (Process, Server) {
-    let (env, name) = (process.env(), process.host().name());
+    let name = process.host().name();
     let routes: Vec<_> = (0..size).map(|at| format!("nats://n{at}:6222")).collect();
     let config = format!(
         "server_name: {name}, http_port: 8222, log_file: /log
@@ -19,13 +18,7 @@ async fn start(process: Process, size: usize) -> (Process, Server) {
          accounts {{ $SYS {{ users: [{{ user: admin, password: x }}] }} }}
          cluster {{ name: C, port: 6222, routes: {routes:?} }}"
     );
-    let server = within(&process, async move {
-        env.fs().write(Path::new("/conf"), config.as_bytes(), 0o600).unwrap();
-        let args = ["-c".into(), "/conf".into()];
-        let Ok(Command::Run { options, .. }) = parse_args(&env, &args) else { panic!("{config}") };
-        Box::pin(Server::start_in(env, *options)).await.unwrap()
-    });
-    (process.clone(), server.await)
+    start_with(process, config).await
 }
 
 /// Replaces the servers with `size` new ones, which have a stream and a consumer on all of them.
