@@ -3,6 +3,7 @@
 use super::batch::{Ended, Publisher};
 use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source};
+use super::hub::count;
 use super::kind::Kind;
 use super::leaf_payload::PayloadLimit;
 use super::links::{remote_latency, request_info};
@@ -23,6 +24,7 @@ use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The messages of one run that one target gets.
 #[derive(Clone, Copy, Debug)]
@@ -88,8 +90,11 @@ pub(super) struct Delivery<'a> {
     pub ended: &'a mut Vec<Ended>,
     /// See [`super::batch::Touched`].
     pub hop: Option<&'a str>,
+    /// Messages that are formatted and not yet counted, and their payload bytes.
     pub msgs: u64,
     pub bytes: u64,
+    /// Messages that are counted.
+    pub counted: u64,
     /// The outcome of the last write.
     pub sent: Sent,
 }
@@ -98,8 +103,38 @@ impl<'a> Delivery<'a> {
     /// Writes the output so far, and empties it.
     pub(super) fn write(&mut self, out: &mut Output) {
         if out.len > 0 {
+            if self.msgs > 0 && !self.endpoint.out.is_closed() {
+                self.count();
+            }
             self.sent = self.endpoint.out.send(self.endpoint, &out.parts(&self.source), out.len);
             out.clear();
+        }
+    }
+
+    /// Counts the formatted messages as sent. That comes before the write, so that whoever has
+    /// a message finds it in the counters.
+    pub(super) fn count(&mut self) {
+        let (msgs, bytes) = (std::mem::take(&mut self.msgs), std::mem::take(&mut self.bytes));
+        let add = |out_msgs, out_bytes| {
+            count(out_msgs, msgs);
+            count(out_bytes, bytes);
+        };
+        let (server, account) = (&self.by.hub.stats, &self.by.scope.account.stats);
+        let own = &self.endpoint.stats;
+        self.counted += msgs;
+        add(&own.out_msgs, &own.out_bytes);
+        if msgs > 0 {
+            own.last_out.store(self.by.now.0, Ordering::Relaxed);
+        }
+        // As upstream, deliveries to internal services do not count as sent.
+        if self.endpoint.service().is_none() {
+            add(&server.out_msgs, &server.out_bytes);
+            add(&account.out_msgs, &account.out_bytes);
+        }
+        if let Some(of_kind) = account.of(self.endpoint.kind) {
+            for traffic in [&server.of_servers, of_kind] {
+                add(&traffic.out_msgs, &traffic.out_bytes);
+            }
         }
     }
 

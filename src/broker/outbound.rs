@@ -290,6 +290,11 @@ impl Outbound {
         read
     }
 
+    /// Whether the connection takes no more output.
+    pub fn is_closed(&self) -> bool {
+        self.state.lock().closed
+    }
+
     /// Writes or queues `parts`, `len` bytes in all.
     pub fn send(&self, endpoint: &Arc<Endpoint>, parts: &[IoSlice<'_>], len: usize) -> Sent {
         if endpoint.kind.is_server() && self.hub.log.trace_on() {

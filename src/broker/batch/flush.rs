@@ -10,7 +10,6 @@ use crate::broker::outbound::Sent;
 use crate::broker::{Account, Kind};
 use smallvec::SmallVec;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 /// Most notes whose memory a thread keeps for reuse.
 const SPARE_NOTES: usize = 256 * 1024;
@@ -45,7 +44,8 @@ impl Batch {
         if !self.changes.is_empty() {
             self.apply_changes(by);
         }
-        let (mut reached, mut out_msgs, mut out_bytes) = (0, 0, 0);
+        self.count_input(by);
+        let mut reached = 0;
         let mut touched = std::mem::take(&mut self.touched);
         if !touched.is_empty() {
             self.round.begin(by.scope.account.id);
@@ -76,7 +76,7 @@ impl Batch {
             } else {
                 break;
             };
-            let (msgs, bytes, sent) = self.write_to(by, input, target);
+            let (msgs, sent) = self.write_to(by, input, target);
             // Replication does not count: an account does not wait for one slow server.
             if by.posted && by.scope.from != Kind::Internal && target.endpoint.is_backlogged() {
                 by.scope.account.backlog.set(&target.endpoint);
@@ -92,28 +92,11 @@ impl Batch {
                 self.behind = Some(target.endpoint.clone());
             }
             if sent != Sent::Closed {
-                count(&target.endpoint.stats.out_msgs, msgs);
-                count(&target.endpoint.stats.out_bytes, bytes);
-                if msgs > 0 {
-                    target.endpoint.stats.last_out.store(by.now.0, Ordering::Relaxed);
-                }
                 reached += msgs;
-                // As upstream, deliveries to internal services do not count as sent.
-                if target.endpoint.service().is_none() {
-                    out_msgs += msgs;
-                    out_bytes += bytes;
-                }
-                if let Some(of_kind) = by.scope.account.stats.of(target.endpoint.kind) {
-                    for traffic in [&by.hub.stats.of_servers, of_kind] {
-                        count(&traffic.out_msgs, msgs);
-                        count(&traffic.out_bytes, bytes);
-                    }
-                }
             }
             target.notes.clear();
         }
         self.round.end();
-        self.account(by, out_msgs, out_bytes);
         self.overdue = self.is_held_up();
         // What services post is delivered without a look at the end of the turn.
         long_step::count(self.deliveries / 8);
@@ -125,7 +108,8 @@ impl Batch {
         reached
     }
 
-    fn account(&mut self, by: &Publisher<'_>, out_msgs: u64, out_bytes: u64) {
+    /// Counts before anything is written: whoever has a message or a PONG finds it in the counters.
+    fn count_input(&mut self, by: &Publisher<'_>) {
         let (in_msgs, in_bytes) =
             (std::mem::take(&mut self.in_msgs), std::mem::take(&mut self.in_bytes));
         let (server, account) = (&by.hub.stats, &by.scope.account.stats);
@@ -139,12 +123,8 @@ impl Batch {
         count(&by.endpoint.stats.in_bytes, in_bytes);
         count(&server.in_msgs, in_msgs);
         count(&server.in_bytes, in_bytes);
-        count(&server.out_msgs, out_msgs);
-        count(&server.out_bytes, out_bytes);
         count(&account.in_msgs, in_msgs);
         count(&account.in_bytes, in_bytes);
-        count(&account.out_msgs, out_msgs);
-        count(&account.out_bytes, out_bytes);
         let (lookups, hits) = self.cache.take_counts();
         if lookups > 0 {
             by.scope.account.sublist.count_matches(lookups, hits);
@@ -184,9 +164,8 @@ impl Batch {
         }
     }
 
-    /// Formats and writes the output of one target. Returns its messages, their payload bytes and
-    /// the outcome.
-    fn write_to(&mut self, by: &Publisher<'_>, input: &[u8], target: &Touched) -> (u64, u64, Sent) {
+    /// Formats and writes the output of one target. Returns how many messages it holds, and the outcome.
+    fn write_to(&mut self, by: &Publisher<'_>, input: &[u8], target: &Touched) -> (u64, Sent) {
         let (source, most_disk_use) =
             (Source { input, side: &self.side }, self.most_disk_use(by.hub));
         let mut delivery = Delivery {
@@ -201,10 +180,11 @@ impl Batch {
             hop: target.hop.as_deref(),
             msgs: 0,
             bytes: 0,
+            counted: 0,
             sent: Sent::Ok,
         };
         if let Some(service) = target.endpoint.service() {
-            let Some(service) = service.upgrade() else { return (0, 0, Sent::Closed) };
+            let Some(service) = service.upgrade() else { return (0, Sent::Closed) };
             let taken = delivery.arrivals(&target.notes, service.hears());
             if disk::serve((&target.endpoint, service), &taken, by, most_disk_use, &mut self.posts)
             {
@@ -215,9 +195,10 @@ impl Batch {
                 taken.iter().map(|one| one.headers.len() + one.payload.len()).sum::<usize>();
             // One message may reach very many services.
             long_step::count(1 + bytes / long_step::BYTES_PER_UNIT);
-            let lost = std::mem::take(&mut self.posts.lost);
-            let sent = target.endpoint.out.backlog();
-            return (taken.len() as u64 - lost, bytes as u64, sent);
+            delivery.msgs = taken.len() as u64 - std::mem::take(&mut self.posts.lost);
+            delivery.bytes = bytes as u64;
+            delivery.count();
+            return (delivery.counted, target.endpoint.out.backlog());
         }
         self.out.clear();
         if target.endpoint.kind.is_server() {
@@ -234,6 +215,6 @@ impl Batch {
             }
         }
         delivery.write(&mut self.out);
-        (delivery.msgs, delivery.bytes, delivery.sent)
+        (delivery.counted, delivery.sent)
     }
 }

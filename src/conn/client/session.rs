@@ -274,10 +274,11 @@ impl Session {
         batch.watch_congestion(&self.who.hub);
         let (used, turn) = self.operations(data, batch, now);
         self.state.has_begun |= used > 0;
-        batch.flush(&self.who.publisher(now), data);
+        // Before the PONG, after which the client may look it up.
         if std::mem::take(&mut self.state.active) {
-            self.who.client.last.store(now.0, Ordering::Relaxed);
+            self.who.client.active(now);
         }
+        batch.flush(&self.who.publisher(now), data);
         let behind = batch.take_behind();
         let turn = match turn {
             None | Some(Turn::Yield | Turn::Pause) => behind.map(Turn::Stall).or(turn),
