@@ -125,8 +125,14 @@ fn state(
     key: Option<&Option<AssetKey>>,
 ) -> Result<(ConsumerState, Option<u64>), ConsumerError> {
     let path = dir.join(layout::CONSUMER_STATE);
-    let Some(file) = files::read_if_there(fs, &path)? else {
-        return Ok(Default::default());
+    let has_journal =
+        || fs.metadata(&dir.join(layout::CONSUMER_JOURNAL)).is_ok_and(|it| it.len > 0);
+    let file = match fs.read(&path) {
+        // A journal continues a state file, so with one that file is lost.
+        Err(e) if e.kind() == ErrorKind::NotFound && !has_journal() => {
+            return Ok(Default::default());
+        }
+        read => read.map_err(FileError::io(&path))?,
     };
     match decode_state(fs, dir, &file, key.and_then(Option::as_ref)) {
         Err(ConsumerError::State { .. }) if key.is_none() && !file.is_empty() => {

@@ -233,3 +233,12 @@ fn a_journal_that_was_folded_is_no_damage() {
     assert_eq!(consumers::consumer(&fs, Path::new(FOLDER), "S", "C", None).journal_damage, None);
     assert_eq!(acked(&fs, None), 4);
 }
+
+#[test]
+fn a_journal_without_its_state_file_is_damage() {
+    let fs = disk();
+    made(&fs, None, 3, 4);
+    fs.remove_file(&Path::new(FOLDER).join("o.dat")).unwrap();
+    let found = consumers::consumer(&fs, Path::new(FOLDER), "S", "C", None).state;
+    assert!(matches!(found, Err(consumers::ConsumerError::File(e)) if e.is_not_found()));
+}
