@@ -51,7 +51,7 @@ impl Freezer {
     }
 }
 
-/// A file system or a file whose changes wait while it is frozen.
+/// A file system or a file whose changes and listings wait while it is frozen.
 struct Freezing<T>(T, Arc<Freezer>);
 
 macro_rules! forward {
@@ -87,9 +87,9 @@ impl Fs for Freezing<MemFs> {
 
     forward!(false:
         metadata(path: &Path) -> Metadata;
-        read_dir(path: &Path) -> Vec<PathBuf>;
     );
     forward!(true:
+        read_dir(path: &Path) -> Vec<PathBuf>;
         create_dir_all(path: &Path) -> ();
         rename(from: &Path, to: &Path) -> ();
         remove_file(path: &Path) -> ();
@@ -261,6 +261,54 @@ fn many_publishers_hold_up_nobody_else_on_a_single_server() {
                 let ack: Value = serde_json::from_slice(&publisher.next(reply).await).unwrap();
                 assert_eq!(ack["seq"], seq);
             }
+        }
+        server.shutdown().await;
+    });
+}
+
+/// Sends a request to the monitoring port.
+async fn begin_get(env: &Env, path: &str) -> Stream {
+    let stream = env.net().connect("127.0.0.1", 8222).await.unwrap();
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+    stream
+}
+
+async fn get(env: &Env, path: &str) -> String {
+    let (stream, mut answer, mut chunk) = (begin_get(env, path).await, Vec::new(), [0; 4096]);
+    while let Ok(read @ 1..) = stream.read(&mut chunk).await {
+        answer.extend_from_slice(&chunk[..read]);
+    }
+    String::from_utf8(answer).unwrap()
+}
+
+#[test]
+fn probes_are_answered_while_checks_of_streams_are_stuck() {
+    /// As many as may run at once.
+    const CHECKS: usize = 16;
+    with_freezer(async |env, freezer| {
+        let server = start(&env, 1, "", "http: 127.0.0.1:8222").await;
+        let mut publisher = Client::connect(&env, 1).await;
+        publisher.add_stream("S", "file", 1).await;
+
+        freezer.set(true);
+        let mut checks = Vec::new();
+        for _ in 0..CHECKS {
+            checks.push(begin_get(&env, "/healthz").await);
+        }
+        freezer.stuck.subscribe().wait_for(|stuck| *stuck >= CHECKS).await.unwrap();
+        let reply = publisher.ask("S", "").await;
+        for probe in ["js-enabled-only", "js-server-only"] {
+            let answer = get(&env, &format!("/healthz?{probe}=true")).await;
+            assert!(answer.contains(r#"{"status":"ok"}"#), "{answer}");
+        }
+        while !timeout(RETRY, get(&env, "/healthz")).await.is_ok_and(|it| it.contains("is stalled"))
+        {
+        }
+
+        freezer.set(false);
+        publisher.next(&reply).await;
+        while !get(&env, "/healthz").await.contains(r#"{"status":"ok"}"#) {
+            sleep(Duration::from_millis(20)).await;
         }
         server.shutdown().await;
     });

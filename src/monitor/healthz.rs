@@ -68,20 +68,11 @@ const UNAVAILABLE: &str = "unavailable";
 pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.count("/healthz");
     let log = &monitor.ctx.hub.log;
-    let enabled = query.bool("js-enabled")?;
-    if enabled {
+    if query.bool("js-enabled")? {
         log.warn(format_args!("Healthcheck: js-enabled deprecated, use js-enabled-only instead"));
     }
-    let enabled_only = query.bool("js-enabled-only")? || enabled;
-    let server_only = query.bool("js-server-only")?;
-    let meta_only = query.bool("js-meta-only")?;
+    let depth = Depth::of(query)?;
     let details = query.bool("details")?;
-    let depth = match (server_only, enabled_only, meta_only) {
-        (true, ..) => Depth::Server,
-        (_, true, _) => Depth::Enabled,
-        (.., true) => Depth::Meta,
-        _ => Depth::Streams,
-    };
     let told = |code: StatusCode| if monitor.over_http { 0 } else { code.as_u16() };
     let Some(Finding { code, status, mut problems }) = find(monitor, query, depth) else {
         let status_code = told(StatusCode::OK);
@@ -100,6 +91,13 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     Ok(Reply::json_line(code, &health))
 }
 
+/// Whether this check waits for nothing. It then needs no turn, so that a liveness probe never
+/// queues behind checks that a stalled disk holds up.
+pub(super) fn is_quick(monitor: &Monitor, query: &Query) -> bool {
+    !matches!(Depth::of(query), Ok(Depth::Meta | Depth::Streams))
+        || monitor.ctx.hub.env.disk().is_stalled()
+}
+
 /// The `status` of a check of the whole server. Logs nothing.
 pub(super) fn status(monitor: &Monitor, depth: Depth) -> &'static str {
     find(monitor, &Query::default(), depth).map_or("ok", |finding| finding.status)
@@ -116,6 +114,18 @@ pub(super) enum Depth {
     Meta,
     /// Also whether all streams are available.
     Streams,
+}
+
+impl Depth {
+    fn of(query: &Query) -> Result<Self, Refusal> {
+        let enabled_only = query.bool("js-enabled")? | query.bool("js-enabled-only")?;
+        Ok(match (query.bool("js-server-only")?, enabled_only, query.bool("js-meta-only")?) {
+            (true, ..) => Self::Server,
+            (_, true, _) => Self::Enabled,
+            (.., true) => Self::Meta,
+            _ => Self::Streams,
+        })
+    }
 }
 
 /// Runs the checks; `None` means healthy. Validates the parameters first, so that bad ones are
@@ -152,6 +162,10 @@ fn find(monitor: &Monitor, query: &Query, depth: Depth) -> Option<Finding> {
     };
     if depth == Depth::Enabled {
         return None;
+    }
+    if monitor.ctx.hub.env.disk().is_stalled() {
+        let text = "JetStream's disk is stalled: no write has ended for two seconds".to_owned();
+        return Some(Finding::unavailable(vec![Problem::new("JETSTREAM", text)]));
     }
     let asked = Asked {
         account: query.text("account"),

@@ -2,10 +2,11 @@
 
 use super::body::Body;
 use super::guard::Refused;
+use super::query::Query;
 use super::reply::Reply;
 use super::request_line::TOO_LARGE;
 use super::transport::{HEAD_TIMEOUT, Transport};
-use super::{Monitor, router};
+use super::{Monitor, healthz, router};
 use crate::base::net::{Listener, Stream};
 use crate::base::tasks::TaskScope;
 use crate::tls::session::TlsSession;
@@ -97,7 +98,11 @@ impl Monitor {
                     let _ = login.try_send(head);
                     return std::future::pending().await;
                 }
+                let query = || Query::parse(head.uri.query().unwrap_or(""));
                 let lane = match head.uri.path().ends_with("/healthz") {
+                    true if healthz::is_quick(&monitor, &query()) => {
+                        return Ok(monitor.answer(&head, admitted.is_ok()));
+                    }
                     true => &monitor.health_checks,
                     false => &monitor.answers,
                 };
