@@ -251,7 +251,7 @@ impl Repair<'_, '_> {
         let mut blocks = SortedMap::new();
         for (index, plan) in plans {
             let done = match plan {
-                Plan { set_aside: true, below, .. } => self.set_aside(index, below)?,
+                Plan { set_aside: true, .. } => self.set_aside(index, &plan)?,
                 Plan { cut: Some(at), .. } => self.cut(index, at)?,
                 _ => continue,
             };
@@ -322,14 +322,14 @@ impl Repair<'_, '_> {
     }
 
     /// Copies a block and replaces it by one with its readable records.
-    fn set_aside(&mut self, index: u32, below: Option<u64>) -> Result<Done, FileError> {
+    fn set_aside(&mut self, index: u32, plan: &Plan) -> Result<Done, FileError> {
         let (fs, dir) = (self.place.fs, &self.found.messages_dir);
         let (path, key_path) = (layout::block(dir, index), layout::block_key(dir, index));
         let content = self.read(index, &path, &key_path)?;
         let kept = self.keep(index, &content)?;
         let (mut block, records) = match content.key {
             Key::Shut(_) => (Vec::new(), 0),
-            _ => self.readable(index, &content.bytes, below),
+            _ => self.readable(index, &content.bytes, plan),
         };
         if records == 0 {
             self.remove(&path)?;
@@ -397,12 +397,14 @@ impl Repair<'_, '_> {
     }
 
     /// Builds a block from the records that recovery accepts; also returns their number.
-    fn readable(&self, index: u32, content: &[u8], below: Option<u64>) -> (Vec<u8>, u64) {
+    fn readable(&self, index: u32, content: &[u8], plan: &Plan) -> (Vec<u8>, u64) {
         let mut unpacked = Vec::new();
         let records = match compress::decompress(content, &mut unpacked) {
             compress::Unpacked::Plain => content,
             _ => &unpacked,
         };
+        // Records after a cut may be readable, but they lie between holes that nobody would fill.
+        let records = plan.cut.and_then(|at| records.get(..at as usize)).unwrap_or(records);
         let (mut kept, mut count, mut last) = (Vec::new(), 0, 0);
         block::scan(records, &KeyedHash::for_block(&self.name, index), |at, record| {
             // Skip records whose sequence does not increase. A later record superseded them, and
@@ -412,7 +414,7 @@ impl Repair<'_, '_> {
             if goes_up && !is_tombstone {
                 last = record.seq;
             }
-            if is_tombstone || goes_up && below.is_none_or(|below| record.seq < below) {
+            if is_tombstone || goes_up && plan.below.is_none_or(|below| record.seq < below) {
                 kept.extend_from_slice(&records[at..at + record.len]);
                 count += 1;
             }

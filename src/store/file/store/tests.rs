@@ -419,7 +419,10 @@ fn the_damaged_record_of_a_removed_message_hides_no_others() {
 
 #[test]
 fn a_mirror_ends_before_a_sector_that_was_never_written() {
-    for (is_mirror, byte, last_seq) in [(true, 0, 14), (true, 1, 100), (false, 0, 100)] {
+    let cases = [(true, 0, 14), (true, 1, 100), (false, 0, 100)];
+    for ((is_mirror, byte, last_seq), earlier_damage) in
+        cases.into_iter().flat_map(|case| [(case, 0), (case, 1)])
+    {
         let mirror =
             is_mirror.then(|| StreamSource { name: "O".into(), ..StreamSource::default() });
         let config = StreamConfig { name: "S".into(), mirror, ..StreamConfig::default() };
@@ -431,6 +434,7 @@ fn a_mirror_ends_before_a_sector_that_was_never_written() {
         let (fs, path) = (files.env.fs(), Path::new("/streams/S/msgs/1.blk"));
         let mut block = fs.read(path).unwrap();
         block[512..1024].fill(byte);
+        block[100] ^= earlier_damage;
         fs.write(path, &block, 0).unwrap();
         fs.remove_file(&path.with_file_name("index.db")).unwrap();
         let opened = FileStore::open(&files.env, &files.store.dir, Options::default(), NOW_NS);
