@@ -238,7 +238,7 @@ impl Stream {
         self.lock().store.get().fast_state()
     }
 
-    /// Its folder, if it is kept in files.
+    /// Where its folder is if it is kept in files; `None` once its account is gone.
     pub fn dir(&self) -> Option<PathBuf> {
         self.account.upgrade().map(|account| account.dir().join(&self.name))
     }

@@ -282,9 +282,7 @@ impl Replica {
         let node = self.node().ok_or(LogError::NoPeers)?;
         let founding = match group.founder().filter(|founder| group.has(*founder)) {
             Some(founder) if founder != node.id => {
-                // In memory, every restart empties the log, also long after the founding.
-                (stream.dir().is_some() && stream.state().last_seq == 0)
-                    .then_some(Founding::AwaitsState)
+                (stream.state().last_seq == 0).then_some(Founding::AwaitsState)
             }
             Some(_) if has_initial_state => {
                 self.snapshot().map(|state| Founding::BringsState(state.into()))
