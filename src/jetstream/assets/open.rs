@@ -80,15 +80,18 @@ pub fn delete_stream(js: &JsAccount, name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Whether a folder that no stream uses has a configuration that does not match its checksum. Blocks.
+/// Whether a folder that no stream uses has no configuration, or one that does not match its
+/// checksum. Blocks.
 pub(super) fn has_damaged_config(js: &JsAccount, name: &str) -> bool {
     let (fs, dir) = (js.ctx.hub.env.fs(), js.dir().join(name));
     // A client's name may be a path.
     dir.file_name() == Some(name.as_ref())
         && !js.uses_folder(name)
         && js.offline_stream(name).is_none()
-        && files::meta(fs, &dir, name, name, js.ctx.keys(&js.account.name).as_deref())
-            .is_ok_and(|meta| !meta.sum_matches)
+        && match files::meta(fs, &dir, name, name, js.ctx.keys(&js.account.name).as_deref()) {
+            Ok(meta) => !meta.sum_matches,
+            Err(e) => e.is_not_found() && fs.metadata(&dir).is_ok(),
+        }
         && !is_folder_of_another(js, name)
 }
 

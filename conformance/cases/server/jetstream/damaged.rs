@@ -13,6 +13,7 @@ crate::cases! {
     wire without_a_configuration => ["TestJetStreamMetaDataFailOnKernelFault"],
     wire a_stream_with_a_damaged_configuration_is_created_again => [],
     better a_stream_with_a_damaged_configuration_is_deleted => "stream-config-damaged",
+    better a_stream_without_its_configuration_is_deleted => "stream-config-damaged",
     wire a_deletion_takes_no_path_for_a_name => [],
     wire without_a_block => ["TestJetStreamMsgBlkFailOnKernelFault"],
     wire cut_at_the_end => [
@@ -103,11 +104,21 @@ async fn a_stream_with_a_damaged_configuration_is_created_again(cx: Cx) {
 
 async fn a_stream_with_a_damaged_configuration_is_deleted(cx: Cx) {
     with_damaged_configuration(&cx).await;
+    is_deleted_only_here(&cx).await;
+}
+
+async fn a_stream_without_its_configuration_is_deleted(cx: Cx) {
+    with_damaged_configuration(&cx).await;
+    fs::remove_file(folder(&cx, "S").join("meta.inf")).expect("a file");
+    is_deleted_only_here(&cx).await;
+}
+
+async fn is_deleted_only_here(cx: &Cx) {
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     let refusal = error(&js.try_ask("STREAM.DELETE.S", Value::Null).await);
     assert_eq!(refusal.as_deref(), cx.on_upstream().then_some("10059 stream not found"));
-    assert_eq!(folder(&cx, "S").exists(), cx.on_upstream());
+    assert_eq!(folder(cx, "S").exists(), cx.on_upstream());
 }
 
 async fn a_deletion_takes_no_path_for_a_name(cx: Cx) {
