@@ -49,6 +49,10 @@ fn with_small_volumes(test: impl AsyncFnOnce(&mut Cluster) + 'static) {
     });
 }
 
+fn keeps_the_secret(host: &Host) -> bool {
+    host.disk().files().iter().any(|(_, bytes)| memchr::memmem::find(bytes, b"a secret").is_some())
+}
+
 fn assert_refused(answer: &Value) {
     let text = answer["error"]["description"].as_str().unwrap_or_default();
     assert!(answer["error"]["err_code"] == 10023 && text.ends_with("is full"), "{answer}");
@@ -162,14 +166,48 @@ fn an_idle_stream_keeps_no_log_and_causes_no_writes() {
 fn an_erased_message_leaves_all_disks_within_seconds() {
     with_cluster(async |cluster| {
         cluster.create(3).await;
-        let is_kept = |host: &Host| {
-            let files = host.disk().files();
-            files.iter().any(|(_, bytes)| memchr::memmem::find(bytes, b"a secret").is_some())
-        };
         cluster.send("PUB S 8\r\na secret\r\n").await;
-        assert!(cluster.hosts().iter().all(is_kept));
+        assert!(cluster.hosts().iter().all(keeps_the_secret));
         cluster.send("PUB $JS.API.STREAM.MSG.DELETE.S r 9\r\n{\"seq\":1}\r\n").await;
         cluster.world.sleep(2000 * MILLI).await;
-        assert!(!cluster.hosts().iter().any(is_kept));
+        assert!(!cluster.hosts().iter().any(keeps_the_secret));
+    });
+}
+
+#[test]
+#[should_panic(expected = "no reads")]
+fn known_issue_a_start_without_the_reserve_waits_for_room() {
+    with_small_volumes(async |cluster| {
+        cluster.create(3).await;
+        assert_eq!(cluster.publish().await, Some(1));
+        cluster.restart_all(true, |host| host.fill_disk(0, true)).await;
+        let got = cluster.ask("$JS.API.STREAM.MSG.GET.S", json!({"seq": 1})).await;
+        assert_eq!(got["message"]["seq"], 1, "no reads");
+    });
+}
+
+#[test]
+#[should_panic(expected = "no answer")]
+fn known_issue_followers_that_fill_up_at_once_leave_a_purge_unanswered() {
+    with_small_volumes(async |cluster| {
+        let at = leader(&cluster.create(3).await);
+        [1, 2].iter().for_each(|next| cluster.hosts()[(at + next) % 3].fill_disk(0, false));
+        cluster.flood(40).await;
+        assert!(!cluster.ask("$JS.API.STREAM.PURGE.S", json!({})).await.is_null(), "no answer");
+    });
+}
+
+#[test]
+#[should_panic(expected = "still there")]
+fn known_issue_a_full_disk_keeps_a_purged_message_in_a_large_block() {
+    with_small_volumes(async |cluster| {
+        let at = leader(&cluster.create(1).await);
+        cluster.send("PUB S 8\r\na secret\r\n").await;
+        cluster.flood(60).await;
+        let host = cluster.hosts().remove(at);
+        host.fill_disk(0, false);
+        assert_eq!(cluster.ask("$JS.API.STREAM.PURGE.S", json!({"seq": 2})).await["purged"], 1);
+        cluster.world.sleep(6 * SETTLE).await;
+        assert!(!keeps_the_secret(&host), "still there");
     });
 }

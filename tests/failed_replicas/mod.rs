@@ -2,6 +2,7 @@
 //! work does not look like a failure. Three servers run in virtual time.
 
 mod backlogs;
+mod bad_disks;
 mod failover;
 mod full_disks;
 mod memory;
@@ -62,7 +63,10 @@ async fn start_syncing(process: Process, setting: &str) -> (Process, Server) {
 async fn start_with(process: Process, config: String) -> (Process, Server) {
     let env = process.env();
     let server = within(&process, async move {
-        env.fs().write(Path::new("/conf"), config.as_bytes(), 0o600).unwrap();
+        // A full disk would not take it again.
+        if !env.fs().read(Path::new("/conf")).is_ok_and(|it| it == config.as_bytes()) {
+            env.fs().write(Path::new("/conf"), config.as_bytes(), 0o600).unwrap();
+        }
         let args = ["-c".into(), "/conf".into()];
         let Ok(Command::Run { options, .. }) = parse_args(&env, &args) else { panic!("{config}") };
         Box::pin(Server::start_in(env, *options)).await.unwrap()

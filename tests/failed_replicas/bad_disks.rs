@@ -1,0 +1,43 @@
+//! Faults of a disk that a server does not outlast yet (docs/known-issues.md).
+
+use super::{SETTLE, leader, start, with_cluster};
+use nats_server::base::fs::{Fault, Fs};
+use nats_server::base::sim::Death;
+
+#[test]
+#[should_panic(expected = "it stays down")]
+fn known_issue_an_error_of_the_shared_log_lasts_until_a_restart() {
+    with_cluster(async |cluster| {
+        let at = (leader(&cluster.create(3).await) + 1) % 3;
+        cluster.servers[at].0.host().disk().fail_at(1, Fault::Io);
+        assert_eq!(cluster.publish().await, Some(1));
+        assert!(cluster.unhealthy().await.is_empty(), "it stays down");
+    });
+}
+
+#[test]
+#[should_panic(expected = "no PONG")]
+fn known_issue_a_connection_waits_with_its_own_message() {
+    with_cluster(async |cluster| {
+        let at = leader(&cluster.create(1).await);
+        cluster.servers[at].0.host().stall_disk(10 * SETTLE);
+        let texts = ["CONNECT {}\r\nPUB S r 0\r\n\r\n", "PING\r\n"].map(str::to_owned);
+        assert!(cluster.exchange_paced(at, 4222, &texts).await.contains("PONG"), "no PONG");
+    });
+}
+
+#[test]
+#[should_panic(expected = "_wal_")]
+fn known_issue_no_start_without_any_segment_of_the_shared_log() {
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        let host = cluster.servers[0].0.host().clone();
+        cluster.servers[0].0.die(Death::Kill);
+        for (path, _) in host.disk().files() {
+            if path.extension().is_some_and(|it| it == "wal") {
+                host.disk().remove_file(&path).unwrap();
+            }
+        }
+        start(host.start()).await;
+    });
+}
