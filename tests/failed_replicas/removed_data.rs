@@ -99,3 +99,21 @@ fn a_replica_that_has_missed_an_erasure_makes_up_for_it() {
         });
     }
 }
+
+#[test]
+fn a_rollup_takes_effect_in_the_blocks_of_a_replica_that_is_killed_after_it() {
+    let rollup = "HPUB s.secret 30 30\r\nNATS/1.0\r\nNats-Rollup: sub\r\n\r\n\r\n";
+    for at in 0..3 {
+        with_cluster(async move |cluster| {
+            create(cluster, json!({"allow_rollup_hdrs": true})).await;
+            cluster.send(&[OTHER, SECRET, OTHER].concat()).await;
+            let end = cluster.world.now() + PROMISED;
+            cluster.send(&format!("CONNECT {{\"headers\":true}}\r\n{rollup}")).await;
+            assert_eq!(holders(cluster, "hidden"), 3);
+            cluster.servers[at].0.die(Death::Kill);
+            cluster.servers[at] = start(cluster.servers[at].0.host().start()).await;
+            cluster.world.sleep(end - cluster.world.now()).await;
+            assert_eq!((holders(cluster, "hidden"), cluster.stream(at).state().messages), (0, 3));
+        });
+    }
+}

@@ -304,6 +304,8 @@ impl Replica {
                 self.opened.doubt_end();
             }
         }
+        // A follower of an idle stream has no change that would plan what is overdue.
+        stream.begin();
         group.begin();
         Ok(())
     }
