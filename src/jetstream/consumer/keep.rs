@@ -53,9 +53,6 @@ pub(super) fn open(
     info: &FileConsumerInfo,
     is_recovered: bool,
 ) -> Result<FileConsumerStore, String> {
-    if !is_recovered && is_folder_of_another(stream, &info.name) {
-        return Err(spelling::refusal("consumer", &info.name));
-    }
     let mut kept = open_sound(stream, info)?;
     if !kept.has_state()
         && let Some(stream_seq) = start_after_loss(stream, info, is_recovered)

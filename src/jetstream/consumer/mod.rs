@@ -61,6 +61,7 @@ use crate::jetstream::plan::{bounds, consumer_config};
 use crate::jetstream::stream::{JsAccount, Stream, retention};
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
 use crate::store::file::consumer_store::FileConsumerStore;
+use crate::store::file::spelling;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
 use core::{Core, Names, Source};
@@ -172,6 +173,9 @@ impl Consumer {
         };
         let info = FileConsumerInfo { created, name, config };
         let keeps = !keep::is_volatile(stream, &info.config);
+        if keeps && is_folder_of_another(stream, &info.name) {
+            return Err(errors::consumer_create(spelling::refusal("consumer", &info.name)));
+        }
         let kept = keeps.then(|| keep::open(stream, &info, false)).transpose();
         let kept = kept.map_err(errors::consumer_store_failed)?;
         Self::open(stream, info, kept).map_err(errors::consumer_store_failed)
