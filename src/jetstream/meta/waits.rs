@@ -66,7 +66,7 @@ impl Cluster {
         let requests: Vec<_> = rescue.into_iter().chain(removals).collect();
         format!(
             "waiting for {}, since other members may have lost entries. Start what is missing, or give \
-             up all that only it has: in the system account, request {}",
+             up all that only it has: in the system account, each until it is answered, request {}",
             servers.join(" and "),
             requests.join(", then ")
         )
