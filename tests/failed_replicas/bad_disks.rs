@@ -27,6 +27,17 @@ fn known_issue_a_connection_waits_with_its_own_message() {
 }
 
 #[test]
+#[should_panic(expected = "no CONNACK")]
+fn known_issue_a_clean_mqtt_session_waits_for_the_disk() {
+    with_cluster(async |cluster| {
+        let connect = "\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01d";
+        assert_eq!(cluster.exchange(0, 1883, connect).await, "\x20\x02\0\0");
+        cluster.servers.iter().for_each(|(process, _)| process.host().stall_disk(10 * SETTLE));
+        assert_eq!(cluster.exchange(0, 1883, connect).await, "\x20\x02\0\0", "no CONNACK");
+    });
+}
+
+#[test]
 #[should_panic(expected = "_wal_")]
 fn known_issue_no_start_without_any_segment_of_the_shared_log() {
     with_cluster(async |cluster| {
