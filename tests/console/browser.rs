@@ -121,9 +121,11 @@ impl Tab {
     /// Loads the console of a server.
     #[track_caller]
     pub fn open(&mut self, server: &Server) {
-        self.eval("document.body.replaceChildren()");
+        // The previous page has the same heading, and lives on for a moment.
+        self.eval("window.isPrevious = true");
         let url = format!("http://127.0.0.1:{}/console", server.http);
         self.call("Page.navigate", json!({"url": url}));
+        self.until("!window.isPrevious");
         self.see("h1", "Overview");
     }
 
