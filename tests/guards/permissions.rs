@@ -49,6 +49,9 @@ impl Hub {
     /// The subjects in the stream S, once the requests before are answered.
     fn stored(&mut self) -> Value {
         self.owner.api("STREAM.DELETE.NONE", &json!(null));
+        // Earlier messages may wait for a slow disk. This one is acknowledged after them.
+        self.owner.request("secret.last", "", "");
+        self.owner.api_ok("STREAM.PURGE.S", &json!({"filter": "secret.last"}));
         let mut info = self.owner.api_ok("STREAM.INFO.S", &json!({"subjects_filter": ">"}));
         info["state"]["subjects"].take()
     }
@@ -316,7 +319,7 @@ fn a_delivery_into_a_stream_keeps_its_subject_unless_that_is_one_of_the_stream()
     let request = json!({"stream_name": "T", "config": {"deliver_subject": "ok.s"}});
     hub.owner.api_ok("CONSUMER.CREATE.T.c", &request);
     let expected = json!({"orders.1": 1, "ok.s": 1});
-    nats_testkit::eventually("both are stored", || (hub.stored() == expected).then_some(()));
+    eventually("both are stored", || (hub.stored() == expected).then_some(()));
 }
 
 #[test]
