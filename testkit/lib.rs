@@ -10,6 +10,7 @@ pub mod mqtt;
 pub mod nats;
 pub mod oracle;
 mod paths;
+mod ports;
 mod server;
 pub mod skips;
 mod socket;
@@ -17,7 +18,8 @@ mod socket;
 pub use client::Client;
 pub use nats::Message;
 pub use paths::{root, scratch, server_binary};
-pub use server::{Server, cluster, cluster_of, free_port};
+pub use ports::free_port;
+pub use server::{Server, cluster, cluster_of};
 
 use std::time::{Duration, Instant};
 

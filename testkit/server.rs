@@ -1,37 +1,15 @@
 //! A server process with a directory of its own. Dropping it kills the process.
 
-use super::{Client, PATIENCE, eventually, server_binary};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+use super::{Client, PATIENCE, eventually, free_port, server_binary};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
-
-/// A free port below those that the system gives to outgoing connections.
-pub fn free_port() -> u16 {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    loop {
-        // Each test process begins elsewhere.
-        let at =
-            std::process::id().wrapping_mul(997) % 20_000 + TAKEN.fetch_add(1, Ordering::Relaxed);
-        let port = 10_000 + (at % 20_000) as u16;
-        // A process that another test starts just now inherits this socket for a moment. It does not
-        // listen, so the server can have the port even then.
-        let probe =
-            socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-                .unwrap();
-        sockopt::set_socket_reuseaddr(&probe, true).unwrap();
-        if bind(&probe, &SocketAddr::from(([127, 0, 0, 1], port))).is_ok() {
-            return port;
-        }
-    }
-}
 
 const CLOCK_OFFSET: &str = "clock_offset";
 

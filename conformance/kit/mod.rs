@@ -41,10 +41,11 @@ pub(crate) use container::{Container, ContainerLaunch, Network};
 pub(crate) use deadline::{TIME_IS_UP, in_time, is_time_out, timed_out};
 pub(crate) use http::{Response, shape};
 pub(crate) use launch::{Exit, Launch};
+pub(crate) use nats_testkit::free_port;
 pub(crate) use raw::{Msg, Raw};
 pub(crate) use server::Server;
 pub(crate) use target::{Target, patience};
-pub(crate) use wait::{PATIENCE, eventually, free_port, needs_ipv6, never};
+pub(crate) use wait::{PATIENCE, eventually, needs_ipv6, never};
 
 use log::Log;
 

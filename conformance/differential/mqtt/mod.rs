@@ -8,11 +8,12 @@ mod encode;
 mod play;
 mod show;
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use super::process::{Place, Running};
 use super::{Answer, Suite, Work, fnv};
+use crate::kit::free_port;
 
 const SUITES: [&str; 9] = [
     "connections",
@@ -80,8 +81,7 @@ fn start(place: &Place) -> Result<(Running, SocketAddr), String> {
 }
 
 fn start_mosquitto(place: &Place) -> Result<(Running, SocketAddr), String> {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    let address = free.map_err(|error| error.to_string())?;
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let (port, host) = (address.port(), address.ip());
     let config = format!("listener {port} {host}\nallow_anonymous true\nset_tcp_nodelay true\n");
     let server = place.start_at(&config, address);

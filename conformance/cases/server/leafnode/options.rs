@@ -4,7 +4,6 @@ use crate::Cx;
 use crate::cases::leafs::{hub, joined, node};
 use crate::kit::{PATIENCE, Raw, eventually, free_port};
 use std::collections::BTreeSet;
-use tokio::net::TcpListener;
 
 crate::cases! {
     "server/leafnode_test.go",
@@ -146,12 +145,7 @@ async fn when_tls_begins(cx: Cx) {
 
 async fn urls_in_order_or_not(cx: Cx) {
     crate::exercises!("config_keys", "leafnodes.remotes[]|no_randomize");
-    let mut listeners = Vec::new();
-    for _ in 0..12 {
-        listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
-    }
-    let ports: Vec<_> = listeners.iter().map(|l| l.local_addr().unwrap().port()).collect();
-    drop(listeners);
+    let ports = [(); 12].map(|()| free_port());
     let urls: Vec<_> = ports.iter().map(|port| format!("'nats://127.0.0.1:{port}'")).collect();
     for ordered in [true, false] {
         let config = format!(
