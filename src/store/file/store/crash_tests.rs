@@ -355,6 +355,19 @@ fn a_sync_beside_a_failed_purge_reports_only_what_is_durable() {
 }
 
 #[test]
+fn a_failed_reset_leaves_the_messages_or_none() {
+    for at in 1.. {
+        let (fs, mut store) = with_a_message();
+        fs.fail_at(at, Fault::Io);
+        if store.truncate(0, NOW_NS).is_ok() {
+            break;
+        }
+        let state = store.fast_state();
+        assert_eq!(state.messages, state.last_seq, "failed at {at}");
+    }
+}
+
+#[test]
 fn a_sweep_keeps_what_remains() {
     use Step::{PurgeSubject, Store, Sweep, Sync};
     let mut steps: Vec<_> = (0..9).map(|n| Store(n % 3, 60)).collect();

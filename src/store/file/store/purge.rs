@@ -4,7 +4,7 @@ use super::super::layout;
 use super::super::record::SEQ_MAX;
 use super::FileStore;
 use super::disk::{Disk, gone};
-use super::message_block::MessageBlock;
+use super::message_block::{MessageBlock, Stamp};
 use super::remove::Gone;
 use crate::base::fs::File;
 use crate::base::long_step;
@@ -29,7 +29,6 @@ impl FileStore {
     /// Removes all messages, so that the next sequence is at least `next`. Returns their number.
     pub(super) fn clear(&mut self, next: u64) -> Result<u64, StoreError> {
         let purged = self.totals.messages;
-        self.epoch += 1;
         let last_seq = self.totals.last_seq.max(next.saturating_sub(1));
         if last_seq >= SEQ_MAX {
             return Err(StoreError::SequenceMismatch);
@@ -37,28 +36,36 @@ impl FileStore {
         self.flush_last()?;
         // The messages may be the only record of how far the sources were read.
         self.save_sources()?;
-        let emptied = self.empty_only_block(last_seq)?;
+        self.empty((last_seq, self.totals.last_ns))?;
+        Ok(purged)
+    }
+
+    /// Replaces all blocks by one that ends at `last`. The state changes only once the files have,
+    /// since a store that has failed is still read.
+    fn empty(&mut self, last: Stamp) -> Result<(), StoreError> {
+        self.epoch += 1;
+        let emptied = self.empty_only_block(last)?;
         let has_trash = emptied.is_none();
-        let block = emptied.map_or_else(|| self.replace_folder(last_seq), Ok)?;
+        let block = emptied.map_or_else(|| self.replace_folder(last), Ok)?;
         (self.indexed, self.dir_unsynced) = (false, false);
-        self.totals.last_seq = last_seq;
+        (self.totals.last_seq, self.totals.last_ns) = last;
         self.sweep_at = self.sweep_at.filter(|_| self.is_marked_unswept);
-        self.durable = Arc::new(AtomicU64::new(last_seq));
-        (self.totals.first_seq, self.totals.first_ns) = (last_seq + 1, 0);
+        self.durable = Arc::new(AtomicU64::new(last.0));
+        (self.totals.first_seq, self.totals.first_ns) = (last.0 + 1, 0);
         long_step::run_if(self.blocks.len() > 1, || {
             self.blocks = VecDeque::from([block]);
             self.forget_all();
             if has_trash { self.remove_trash() } else { Ok(()) }
         })?;
-        Ok(purged)
+        Ok(())
     }
 
     /// Purges a folder that has only one block and its index, with fewer syncs than a new folder takes.
-    fn empty_only_block(&mut self, last_seq: u64) -> Result<Option<MessageBlock>, StoreError> {
+    fn empty_only_block(&mut self, last: Stamp) -> Result<Option<MessageBlock>, StoreError> {
         let Disk { env, dir, keys, .. } = &self.disk;
         // A sync in progress could reopen the block's path, and take the new file for its own.
         let is_syncing = self.syncing.strong_count() > 0;
-        if is_syncing || last_seq == 0 || keys.is_some() || self.blocks.len() != 1 {
+        if is_syncing || last.0 == 0 || keys.is_some() || self.blocks.len() != 1 {
             return Ok(None);
         }
         let own = [self.disk.block_path(self.blocks[0].index), dir.join(layout::INDEX)];
@@ -68,20 +75,20 @@ impl FileStore {
         self.drop_index()?;
         // The block's tombstones may belong to earlier blocks, whose removal is not durable yet.
         self.sync_dir()?;
-        self.blocks[0].emptied(&mut self.disk, (last_seq, self.totals.last_ns)).map(Some)
+        self.blocks[0].emptied(&mut self.disk, last).map(Some)
     }
 
     /// A new folder replaces the old one, with one block that has nothing but the last sequence. It is
     /// built under the name that recovery removes, so the old blocks need no sync. Once it is called
     /// [`layout::NEW_MESSAGES`], the purge counts as done.
-    fn replace_folder(&mut self, last_seq: u64) -> Result<MessageBlock, StoreError> {
+    fn replace_folder(&mut self, last: Stamp) -> Result<MessageBlock, StoreError> {
         let fs = self.disk.env.fs();
         let new = self.dir.join(layout::NEW_MESSAGES);
         let trash = self.dir.join(layout::PURGED_MESSAGES);
         for left_over in [&new, &trash] {
             gone(fs.remove_dir_all(left_over))?;
         }
-        let block = self.make_only_block(&trash, last_seq)?;
+        let block = self.make_only_block(&trash, last)?;
         fs.rename(&trash, &new)?;
         // A sync in progress succeeds once its files have moved, so the purge must be durable first.
         fs.sync_dir(&self.dir)?;
@@ -102,16 +109,15 @@ impl FileStore {
         self.disk.remove_left(&trash)
     }
 
-    /// Creates the folder `dir`, and in it the next block, durably and with nothing but `last_seq`.
-    fn make_only_block(&self, dir: &Path, last_seq: u64) -> Result<MessageBlock, StoreError> {
+    /// Creates the folder `dir`, and in it the next block, durably and with nothing but `last`.
+    fn make_only_block(&self, dir: &Path, last: Stamp) -> Result<MessageBlock, StoreError> {
         let index = self.blocks.back().map_or(Some(1), |block| block.index.checked_add(1));
         let index = index.ok_or(StoreError::SequenceMismatch)?;
         let Disk { env, stream, keys, .. } = &self.disk;
         let mut disk = Disk::new(env, dir, stream, keys.clone());
         env.fs().create_dir_all(dir)?;
-        let last = (last_seq, self.totals.last_ns);
         let mut block = MessageBlock::create(&disk, index, last)?;
-        if last_seq > 0 {
+        if last.0 > 0 {
             block.append_tombstone(last)?;
         }
         block.flush(&mut disk)?;
@@ -140,8 +146,9 @@ impl FileStore {
     /// Removes all messages and lets sequences begin anew.
     pub(super) fn reset(&mut self, now_ns: i64) -> Result<(), StoreError> {
         self.drop_derived()?;
-        (self.totals.last_seq, self.totals.last_ns) = (0, now_ns);
-        self.clear(0)?;
+        self.flush_last()?;
+        self.sources_saved = 0;
+        self.empty((0, now_ns))?;
         self.totals.first_seq = 0;
         Ok(())
     }
