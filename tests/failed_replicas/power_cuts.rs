@@ -1,8 +1,9 @@
 //! What a kill or a power cut on all servers leaves of acknowledged messages.
 
-use super::{Cluster, MILLI, SETTLE, start_syncing, with_cluster};
-use nats_server::base::fs::Fs;
+use super::{Cluster, MILLI, SETTLE, leader, start_syncing, with_cluster};
+use nats_server::base::fs::{Fault, Fs};
 use nats_server::base::sim::Death;
+use nats_testkit::nats;
 use serde_json::json;
 use std::path::Path;
 
@@ -28,6 +29,38 @@ fn a_duplicate_that_is_acknowledged_after_a_kill_survives_a_power_cut() {
         }
         assert_eq!(cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await["state"]["messages"], 1);
     });
+}
+
+/// A reader that got it would skip the message that reuses its sequence after a power cut.
+#[test]
+fn with_sync_always_no_consumer_gets_a_message_before_it_is_durable() {
+    for fails in [false, true] {
+        with_cluster(async move |cluster| {
+            for at in 0..3 {
+                let process = cluster.servers[at].0.clone();
+                process.die(Death::Kill);
+                cluster.servers[at] =
+                    start_syncing(process.host().start(), "sync_interval: always").await;
+            }
+            cluster.world.sleep(SETTLE).await;
+            let at = leader(&cluster.create(1).await);
+            let config = json!({"name": "C", "ack_policy": "none", "mem_storage": true,
+                "inactive_threshold": 3_600_000_000_000_u64});
+            let request = json!({"stream_name": "S", "config": config});
+            cluster.ask("$JS.API.CONSUMER.CREATE.S.C", request).await;
+            assert_eq!(cluster.publish().await, Some(1));
+            if fails {
+                // The write succeeds, and its sync does not.
+                cluster.servers[at].0.host().disk().fail_at(2, Fault::Io);
+            }
+            let text = "CONNECT {}\r\nSUB r 1\r\nPUB S r 3\r\nnew\r\n\
+                        PUB $JS.API.CONSUMER.MSG.NEXT.S.C r 1\r\n2\r\n";
+            let seen = nats::messages(cluster.exchange(at, 4222, text).await.as_bytes());
+            let bodies: Vec<_> = seen.iter().map(|it| String::from_utf8_lossy(&it.body)).collect();
+            let all = ["{}", r#"{"stream":"S","seq":2}"#, "new"];
+            assert_eq!(bodies, all[..if fails { 1 } else { 3 }]);
+        });
+    }
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Consumer information, for the API and monitoring.
 
 use super::Consumer;
-use super::core::{Core, DeadLetterCounts, Held, Source};
+use super::core::{Core, DeadLetterCounts, Held};
 use super::outlet::Out;
+use super::turn::source;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
 use crate::broker::Posts;
@@ -153,12 +154,7 @@ impl Consumer {
         if let (Some(stream), Some(account)) = (&stream, &account) {
             let mut out = Out::new(self, &account.account, posts);
             let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
-            let messages = &mut *messages;
-            let mut source = Source {
-                store: messages.store.get_mut(),
-                removals: &messages.removals,
-                message: &mut message,
-            };
+            let mut source = source(&mut messages, &mut message);
             // If the store fails, the previous count stays.
             let _ = state.core.sync(&mut source, &mut out);
             state.core.forget_gone(&mut out);

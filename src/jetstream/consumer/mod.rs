@@ -64,13 +64,14 @@ use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::file::spelling;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
-use core::{Core, Names, Source};
+use core::{Core, Names};
 use letters::DeadLetterInbox;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
 use timers::InterestWatch;
 use turn::Steps;
+use turn::source;
 
 /// A consumer.
 #[derive(Debug)]
@@ -528,12 +529,7 @@ fn fresh_core(
         }
         None => {
             let mut message = StoredMessage::default();
-            let messages = &mut *messages;
-            let mut source = Source {
-                store: messages.store.get_mut(),
-                removals: &messages.removals,
-                message: &mut message,
-            };
+            let mut source = source(&mut messages, &mut message);
             let one_per_subject = stream.config().max_msgs_per_subject == 1;
             core.begin(&mut source, one_per_subject).map_err(|e| e.to_string())?;
         }

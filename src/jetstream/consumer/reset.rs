@@ -1,6 +1,6 @@
 //! Restarts delivery at another sequence.
 
-use super::core::Source;
+use super::turn::source;
 use super::{Consumer, State};
 use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
@@ -46,12 +46,7 @@ impl Consumer {
             let mut state = self.state.lock();
             start = {
                 let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
-                let messages = &mut *messages;
-                let mut source = Source {
-                    store: messages.store.get_mut(),
-                    removals: &messages.removals,
-                    message: &mut message,
-                };
+                let mut source = source(&mut messages, &mut message);
                 state.core.reset(seq, &mut source)
             };
             if start.is_ok() {

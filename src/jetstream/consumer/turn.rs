@@ -10,7 +10,7 @@ use super::{Consumer, State};
 use crate::base::disk::DiskUse;
 use crate::base::limits::RESERVED_PENDING_BYTES;
 use crate::broker::{Endpoint, Posts, Work};
-use crate::jetstream::stream::{Stream, retention};
+use crate::jetstream::stream::{self, Stream, retention};
 use crate::model::PriorityPolicy;
 use crate::store::stream::StoredMessage;
 use std::future::poll_fn;
@@ -89,6 +89,15 @@ impl Work for Consumer {
     }
 }
 
+/// A stream's messages as a consumer reads them.
+pub(super) fn source<'a>(
+    messages: &'a mut stream::State,
+    message: &'a mut StoredMessage,
+) -> Source<'a> {
+    let stream::State { store, removals, readers, .. } = messages;
+    Source { store: store.get_mut(), removals, durable_seq: readers.durable_seq(), message }
+}
+
 impl Consumer {
     /// Runs one turn: due deadlines, new pull requests, deliveries.
     fn turn(self: &Arc<Self>, state: &mut State, posts: &mut Posts) {
@@ -107,12 +116,7 @@ impl Consumer {
         state.core.tick(now, &mut out);
         let rest = {
             let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
-            let messages = &mut *messages;
-            let mut source = Source {
-                store: messages.store.get_mut(),
-                removals: &messages.removals,
-                message: &mut message,
-            };
+            let mut source = source(&mut messages, &mut message);
             let mut requests = std::mem::take(&mut state.requests).into_iter();
             for request in requests.by_ref() {
                 match stream.is_unreliable() {
@@ -146,9 +150,14 @@ impl Consumer {
             // Overflow requests may wait for more messages than there are.
             let overflows = state.core.config().priority_policy == PriorityPolicy::Overflow;
             let watches = overflows || state.recovered_seq.is_some();
-            if (watches || matches!(rest, StopReason::CaughtUp | StopReason::AckPending))
-                && !state.listed
-            {
+            let sleeps = matches!(
+                rest,
+                StopReason::CaughtUp | StopReason::AckPending | StopReason::Unsynced
+            );
+            if rest == StopReason::Unsynced {
+                messages.readers.wake_after_sync(self.id);
+            }
+            if (watches || sleeps) && !state.listed {
                 state.listed = true;
                 messages.readers.sleep(self.id, self.steps.woken.clone());
             }

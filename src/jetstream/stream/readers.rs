@@ -7,7 +7,7 @@
 use super::StreamConsumer;
 use super::filter_index::FilterIndex;
 use super::removals::{Removals, gone};
-use crate::base::sorted::SortedMap;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::{Posts, Work};
 use crate::jetstream::plan::consumer_config;
 use crate::model::ConsumerConfig;
@@ -32,6 +32,11 @@ pub struct Readers {
     pub(super) by_filter: FilterIndex,
     asleep: SortedMap<u64, Arc<dyn Work>>,
     change: Change,
+    /// With `sync_interval: always`, the last durable sequence while later ones wait for their sync.
+    /// A power cut could take those, and their readers would skip the messages that reuse them.
+    durable_seq: Option<u64>,
+    /// Sleepers that have stopped there.
+    await_sync: SortedSet<u64>,
 }
 
 /// The change of the stream that is under way.
@@ -122,6 +127,28 @@ impl Readers {
     /// none.
     pub fn sleep(&mut self, id: u64, wake: Arc<dyn Work>) {
         self.asleep.insert(id, wake);
+    }
+
+    /// The last sequence that consumers may deliver.
+    pub fn durable_seq(&self) -> u64 {
+        self.durable_seq.unwrap_or(u64::MAX)
+    }
+
+    /// Has the next sync wake a sleeper, too.
+    pub fn wake_after_sync(&mut self, id: u64) {
+        self.await_sync.insert(id);
+    }
+
+    /// Keeps the messages of the change that has just ended from consumers, until they are synced.
+    pub(super) fn hold_back(&mut self) {
+        self.durable_seq.get_or_insert(self.change.last_seq);
+    }
+
+    /// Reports a sync, with the last durable sequence if later ones still wait. Returns whom to wake.
+    pub(super) fn synced(&mut self, durable_seq: Option<u64>) -> Vec<Arc<dyn Work>> {
+        self.durable_seq = self.durable_seq.and(durable_seq);
+        let waiting = std::mem::take(&mut self.await_sync);
+        waiting.iter().filter_map(|id| self.asleep.remove(id)).collect()
     }
 
     /// Wakes all sleepers.

@@ -151,6 +151,8 @@ pub struct Source<'a> {
     pub store: &'a mut dyn StreamStore,
     /// The stream's recently removed messages.
     pub removals: &'a Removals,
+    /// Later messages wait for their sync, and must not be delivered yet.
+    pub durable_seq: u64,
     /// The buffer for loaded messages.
     pub message: &'a mut StoredMessage,
 }
@@ -176,6 +178,8 @@ pub enum StopReason {
     Full,
     /// There is nothing more to deliver. The next message changes that.
     CaughtUp,
+    /// The next message waits for its sync.
+    Unsynced,
     /// `max_ack_pending` is reached, until a message is acknowledged or removed.
     AckPending,
     /// No client is there to deliver to, or none may get messages now. A request, an
@@ -520,7 +524,7 @@ impl Core {
         }
     }
 
-    /// Sends the message that was read for the first time, unless its key is full.
+    /// Sends the message that was read for the first time, unless it is not durable or its key is full.
     #[inline(always)]
     fn send_new(
         &mut self,
@@ -529,6 +533,9 @@ impl Core {
         now: i64,
         out: &mut dyn Outlet,
     ) -> Option<StopReason> {
+        if source.message.seq > source.durable_seq {
+            return Some(StopReason::Unsynced);
+        }
         match self.keys {
             None => self.send(source, reply, 1, now, out),
             Some(_) => self.send_or_defer(source, reply, now, out),

@@ -113,8 +113,12 @@ impl World {
         act: impl FnOnce(&mut Core, &mut Source<'_>, &mut Clients) -> T,
     ) -> T {
         let mut message = StoredMessage::default();
-        let mut source =
-            Source { store: &mut self.store, removals: &self.removals, message: &mut message };
+        let mut source = Source {
+            store: &mut self.store,
+            removals: &self.removals,
+            durable_seq: u64::MAX,
+            message: &mut message,
+        };
         act(&mut self.core, &mut source, &mut self.clients)
     }
 
@@ -220,6 +224,7 @@ impl World {
         assert!(self.core.outstanding().0 <= most, "seed {seed}");
         match rest {
             StopReason::CaughtUp => assert_eq!(left, 0, "seed {seed}"),
+            StopReason::Unsynced => panic!("seed {seed}: all is durable"),
             StopReason::Idle => assert!(self.core.requests.is_empty(), "seed {seed}"),
             StopReason::AckPending => assert_eq!(self.core.outstanding().0, most, "seed {seed}"),
             StopReason::Full | StopReason::Behind => assert!(self.clients.is_full(), "seed {seed}"),

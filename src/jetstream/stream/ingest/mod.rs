@@ -434,6 +434,10 @@ impl Stream {
             let written = &mut ingest.written;
             written.count += u64::from(is_changed);
             let mut sync = wants_sync.then_some(written.count);
+            if always && is_changed {
+                readers.hold_back();
+                sync = Some(written.count);
+            }
             if failed.is_some() {
                 // The publishers get no answer, because it is unknown what was stored.
                 parked = Posts::default();

@@ -1,9 +1,9 @@
 //! Syncs a stream, and holds acknowledgements back until then if the configuration demands it.
 //!
 //! With `sync_interval: always`, a turn's output (acknowledgements, republished messages, wake-ups
-//! of consumers) is parked until a sync that began after the turn has ended. All streams share the
-//! sync threads ([`crate::store::commit`]). Otherwise a stream is synced at the configured
-//! interval.
+//! of consumers) is parked until a sync that began after the turn has ended. Consumers stop before
+//! its messages until then. All streams share the sync threads ([`crate::store::commit`]). Otherwise
+//! a stream is synced at the configured interval.
 
 use super::pipeline::PARKED_OVERHEAD;
 use super::{Inbox, Stream};
@@ -11,8 +11,8 @@ use crate::base::histogram::Underway;
 use crate::base::limits::{LONG_STEP_TIME, MAX_PARKED_BYTES};
 use crate::base::share;
 use crate::broker::{Posts, Work, service};
-use crate::jetstream::stream::Store;
 use crate::jetstream::stream::locked::Locked;
+use crate::jetstream::stream::{State, Store};
 use crate::store::commit::{CommitError, Syncable};
 use crate::store::stream::{StoreError, StreamStore};
 use std::collections::VecDeque;
@@ -109,18 +109,23 @@ impl Syncable for Syncer {
             Ok(durable) => durable,
             Err(e) => return stream.sync_failed(e.source()),
         };
-        let released = {
-            let written = &mut lock_beside_others(&stream).ingest.written;
-            written.unacked.end(
-                durable,
-                || stream.ctx.hub.env.clock().now(),
-                &stream.ctx.latencies.ack,
-            );
-            written.release(durable, &stream.inbox)
+        let (released, woken) = {
+            let State { store, readers, ingest, .. } = &mut *lock_beside_others(&stream);
+            let (written, ctx) = (&mut ingest.written, &stream.ctx);
+            written.unacked.end(durable, || ctx.hub.env.clock().now(), &ctx.latencies.ack);
+            let released = written.release(durable, &stream.inbox);
+            let durable_seq = match store {
+                Store::File(store) if written.has_parked() || store.has_failed() => {
+                    Some(store.durable_seq())
+                }
+                _ => None,
+            };
+            (released, readers.synced(durable_seq))
         };
-        if !released.is_empty() {
+        if !released.is_empty() || !woken.is_empty() {
             service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
                 released.into_iter().for_each(|parked| posts.append(parked));
+                woken.into_iter().for_each(|wake| posts.later(wake));
             });
         }
     }

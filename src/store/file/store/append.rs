@@ -284,6 +284,11 @@ impl FileStore {
         Ok(SyncBatch { unsynced, folder: self.folder.clone(), last_seq, durable })
     }
 
+    /// The last sequence that a sync of this process has made durable.
+    pub(crate) fn durable_seq(&self) -> u64 {
+        self.durable.load(Ordering::Relaxed)
+    }
+
     /// Makes all stored messages durable; returns the last sequence.
     ///
     /// # Errors

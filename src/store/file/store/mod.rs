@@ -209,6 +209,11 @@ impl FileStore {
         }
     }
 
+    /// Whether a write or a sync has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed.is_some()
+    }
+
     /// The index in `blocks` of the first block whose last sequence is `seq` or later.
     fn block_of(&self, seq: u64) -> usize {
         // Fast path: lookups usually hit the same block as last time.
