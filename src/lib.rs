@@ -28,6 +28,7 @@ pub mod logging;
 pub mod model;
 #[doc(hidden)]
 pub mod monitor;
+mod mqtt;
 #[doc(hidden)]
 pub mod ocsp;
 #[doc(hidden)]

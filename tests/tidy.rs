@@ -12,7 +12,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (3, &["store", "raft", "web"]),
     (4, &["broker"]),
     (5, &["conn", "jetstream", "operator", "ocsp"]),
-    (6, &["system", "monitor"]),
+    (6, &["system", "monitor", "mqtt"]),
     (7, &["server", "cli"]),
 ];
 
@@ -45,7 +45,7 @@ const ROLE_ROOMS: &[&str] = &[
     "src/conn/route/",
     "src/conn/gateway/",
     "src/conn/leaf/",
-    "src/conn/mqtt/",
+    "src/mqtt/",
     "src/broker/fanout",
 ];
 

@@ -16,7 +16,7 @@ pub(crate) struct Area {
 
 /// A case that several touched areas name counts for the first, so the narrow ones come first.
 const AREAS: &[Area] = &[
-    Area { name: "MQTT", sources: &["conn/mqtt", "wire/mqtt"], cases: &["server::mqtt"] },
+    Area { name: "MQTT", sources: &["mqtt", "wire/mqtt"], cases: &["server::mqtt"] },
     Area {
         name: "WebSocket",
         sources: &["conn/websocket", "wire/websocket"],
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_file_belongs_to_its_deepest_folder() {
-        assert_eq!(names(&["src/conn/mqtt/will.rs", "src/wire/mqtt/mod.rs"]), ["MQTT"]);
+        assert_eq!(names(&["src/mqtt/will.rs", "src/wire/mqtt/mod.rs"]), ["MQTT"]);
         assert_eq!(names(&["src/conn/input.rs"]), ["clients and delivery"]);
         assert_eq!(names(&["src/store/mod.rs", "src/main.rs"]), ["the process", "the store"]);
         assert!(names(&["src/lib.rs", "src/store/commit_tests.rs", "src/stores/a.rs"]).is_empty());

@@ -3,7 +3,6 @@
 use super::callout::Callout;
 use super::gateway::Gateways;
 use super::leaf::Leafs;
-use super::mqtt::Mqtt;
 use super::observer::Observer;
 use super::peer::certified::Certified;
 use super::registry::Registry;
@@ -82,8 +81,8 @@ pub struct Context {
     pub(super) certified: Certified,
     /// The WebSocket listener, if configured.
     pub websocket: OnceLock<websocket::Listener>,
-    /// State shared by MQTT clients.
-    pub mqtt: Mqtt,
+    /// The port of the MQTT listener, once it is open.
+    pub mqtt_port: OnceLock<u16>,
     /// The deadlines of all connections.
     pub timers: Timers,
     /// The buckets of users and accounts.
@@ -161,7 +160,7 @@ impl Context {
             leafs,
             certified: Certified::new(),
             websocket: OnceLock::new(),
-            mqtt: Mqtt::default(),
+            mqtt_port: OnceLock::new(),
             timers: Timers::default(),
             rate_limits: SharedLimits::default(),
             observer: OnceLock::new(),

@@ -167,7 +167,7 @@ impl Input {
 
 /// Runs `opening` until it is done or the connection is closed. A silent peer, or a password that
 /// waits to be hashed, must not delay a shutdown.
-pub(super) async fn until_closed<T>(
+pub(crate) async fn until_closed<T>(
     endpoint: &Endpoint,
     mut opening: Pin<Box<impl Future<Output = Result<T, CloseReason>>>>,
 ) -> Result<T, CloseReason> {
@@ -198,7 +198,7 @@ pub(super) async fn await_link(
 }
 
 /// Calls `poll` once; `None` if it is pending.
-pub(super) async fn poll_once<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Option<T> {
+pub(crate) async fn poll_once<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Option<T> {
     std::future::poll_fn(|cx| match poll(cx) {
         Poll::Ready(done) => Poll::Ready(Some(done)),
         Poll::Pending => Poll::Ready(None),

@@ -137,7 +137,7 @@ const NOT_PAUSED: u64 = u64::MAX;
 
 /// The rate limits of one connection.
 #[derive(Debug)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     /// Those of the connection, its user and its account. Readers join their lines in this order.
     limits: [Option<Arc<Limit>>; 3],
     account: Arc<Account>,
@@ -169,7 +169,7 @@ impl Throttle {
 
     /// Charges a message of this size. Returns false, and charges nothing, if the reader must
     /// [`Throttle::pause`] first.
-    pub(super) fn admits(&self, bytes: usize, now: Mono) -> bool {
+    pub(crate) fn admits(&self, bytes: usize, now: Mono) -> bool {
         let (charge, has_turn) = (Charge::message(bytes), self.has_turn.load(Ordering::Relaxed));
         let limits = self.limits.iter().flatten();
         let refuses = |limit: &Arc<Limit>| {
@@ -223,7 +223,7 @@ impl Throttle {
 
 /// A reader's place in the lines of its limits. Others wait for it, so the reader must drop it
 /// before it awaits anything.
-pub(super) struct Place<'a> {
+pub(crate) struct Place<'a> {
     throttle: &'a Throttle,
     /// The lines that it has joined; with a guard where it is the first.
     lines: SmallVec<[(&'a Limit, Option<Front<'a>>); 3]>,

@@ -313,7 +313,7 @@ impl Blocks {
             },
             mqtt: Mqtt {
                 host: mqtt.host.clone(),
-                port: ctx.mqtt.port().unwrap_or(0),
+                port: ctx.mqtt_port.get().copied().unwrap_or(0),
                 no_auth_user: mqtt.no_auth_user.clone(),
                 auth_timeout: mqtt.auth_timeout.as_secs_f64(),
                 tls_map: mqtt.tls.as_ref().is_some_and(|tls| tls.map),

@@ -38,7 +38,7 @@ impl Server {
 
     async fn stop_everything(&self) {
         self.wait_out_shortages(None);
-        self.0.ctx.mqtt.stop(&self.0.ctx).await;
+        self.0.mqtt.stop(&self.0.ctx).await;
         self.resign();
         if self.stop_accepting().await {
             self.0.log.debug(format_args!("Client accept loop exiting.."));
@@ -110,7 +110,7 @@ impl Server {
         }
         let (log, options) = (&self.0.log, self.options());
         log.info(format_args!("Entering lame duck mode, stop accepting new clients"));
-        self.0.ctx.mqtt.redirect();
+        self.0.mqtt.redirect();
         self.0.monitor.set_accepting(false);
         self.stop_accepting().await;
         if let Some(system) = self.0.system.get() {

@@ -300,7 +300,7 @@ impl Server {
                     (Some(limits), Some(running)) => running.set_limits(limits),
                     (Some(limits), None) => {
                         drop(jetstream.enable(&account, limits));
-                        server.0.ctx.mqtt.jetstream_started(Some(&account.name));
+                        server.0.mqtt.jetstream_started(Some(&account.name));
                     }
                     (None, _) if is_removed(&account.name) => jetstream.forget(&account),
                     (None, _) => jetstream.refuse(&account),
@@ -332,7 +332,7 @@ impl Server {
         self.0.log.info(format_args!("Restarting JetStream"));
         let started = self.start_jetstream(options).await;
         match &started {
-            Ok(()) => self.0.ctx.mqtt.jetstream_started(None),
+            Ok(()) => self.0.mqtt.jetstream_started(None),
             Err(e) => self.0.log.warn(format_args!("{e}")),
         }
         !started.is_err_and(|e| e.is_no_room())

@@ -5,8 +5,9 @@ use crate::base::fs::reason;
 use crate::base::net::{Listener, Stream};
 use crate::base::tasks::panics;
 use crate::config::listener::{ListenerKind, ListenerOptions};
-use crate::conn::{Context, client, mqtt, websocket};
+use crate::conn::{Context, client, websocket};
 use crate::monitor::Port;
+use crate::mqtt;
 use crate::wire::info::Info;
 use std::fmt::Display;
 use std::io;
@@ -80,7 +81,13 @@ impl Server {
         // Cannot fail: the listener is opened only once.
         let _ = self.0.ctx.websocket.set(told);
         self.0.addresses.lock().websocket = Some(addr);
-        self.accept_on(listener, "websocket", websocket::serve);
+        let mqtt = self.0.mqtt.clone();
+        self.accept_on(listener, "websocket", move |ctx, stream, peer| {
+            let mqtt = mqtt.clone();
+            websocket::serve(ctx, stream, peer, move |ctx, stream, upgraded| {
+                mqtt::serve_upgraded(mqtt, ctx, stream, peer, upgraded)
+            })
+        });
         Ok(())
     }
 
@@ -95,8 +102,11 @@ impl Server {
         let scheme = if block.tls.is_some() { "tls" } else { "mqtt" };
         let at = host_port(block.host, addr.port());
         self.0.log.info(format_args!("Listening for MQTT clients on {scheme}://{at}"));
-        self.0.ctx.mqtt.opened_at(addr.port());
-        self.accept_on(listener, "MQTT", mqtt::serve);
+        self.0.ctx.mqtt_port.get_or_init(|| addr.port());
+        let mqtt = self.0.mqtt.clone();
+        self.accept_on(listener, "MQTT", move |ctx, stream, peer| {
+            mqtt::serve(mqtt.clone(), ctx, stream, peer)
+        });
         Ok(())
     }
 

@@ -66,6 +66,7 @@ use crate::conn::Context;
 use crate::jetstream::JetStream;
 use crate::logging::Logger;
 use crate::monitor::Monitor;
+use crate::mqtt::Mqtt;
 use crate::system::System;
 use arc_swap::ArcSwapOption;
 use std::net::SocketAddr;
@@ -86,6 +87,7 @@ pub(crate) struct Inner {
     pub(crate) id: PublicKey,
     pub(crate) name: String,
     pub(crate) monitor: Arc<Monitor>,
+    pub(crate) mqtt: Arc<Mqtt>,
     pub(crate) start_wall_ns: i64,
     pub(crate) start: crate::base::Mono,
     /// Accept loops. They stop as soon as lame duck mode begins.
@@ -170,7 +172,7 @@ impl Server {
 
     /// The port where MQTT clients connect.
     pub fn mqtt_port(&self) -> Option<u16> {
-        self.0.ctx.mqtt.port()
+        self.0.ctx.mqtt_port.get().copied()
     }
 
     /// Where monitoring is served.

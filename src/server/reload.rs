@@ -98,7 +98,7 @@ impl Server {
         if options.websocket.port == -1 {
             options.websocket.port = before.websocket.port;
         }
-        if let Some(port) = ctx.mqtt.port() {
+        if let Some(port) = self.mqtt_port() {
             before.mqtt.port = i64::from(port);
         }
         if options.mqtt.port == -1 {
@@ -146,7 +146,7 @@ impl Server {
         self.follow(&running, &changes, new_log);
         self.restart_ocsp().await;
         self.adjust_jetstream(&options).await;
-        ctx.mqtt.reload(ctx).await;
+        self.0.mqtt.reload(ctx).await;
         self.warn(&tls_warnings);
         // Wait for connections to apply the new settings before logging the reload as done.
         self.0.env.clock().timeout(JUDGED_WITHIN, running.followers.closed()).await;

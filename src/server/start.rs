@@ -255,6 +255,7 @@ impl Server {
             start,
             start_wall_ns,
             monitor: Arc::new(monitor),
+            mqtt: Arc::default(),
             env,
             log,
             ctx,

@@ -129,10 +129,7 @@ impl Session {
     ///
     /// # Errors
     /// If the client is refused. It has been sent the error.
-    pub(in crate::conn) async fn identify_by(
-        &mut self,
-        options: Arc<Connect>,
-    ) -> Result<(), CloseReason> {
+    pub(crate) async fn identify_by(&mut self, options: Arc<Connect>) -> Result<(), CloseReason> {
         self.who.client.stop_auth_timer();
         self.remember(&options);
         self.state.awaits_connect = false;
@@ -157,7 +154,7 @@ impl Session {
     }
 
     /// The name of the user, if it has one.
-    pub(in crate::conn) fn user(&self) -> String {
+    pub(crate) fn user(&self) -> String {
         match &self.who.client.ctl().who {
             Who::User(name) => name.clone(),
             _ => self.options.as_ref().map(|options| options.user.clone()).unwrap_or_default(),
@@ -171,7 +168,7 @@ impl Session {
     }
 
     /// Whether a callout service or a hook may admit users that are not in the configuration.
-    pub(in crate::conn) fn admits_strangers(&self) -> bool {
+    pub(crate) fn admits_strangers(&self) -> bool {
         let ctx = self.who.ctx();
         ctx.callout.get().is_some() || ctx.settings.load().authenticator.hook().is_some()
     }

@@ -109,19 +109,19 @@ async fn run(client: Arc<Client>) {
 }
 
 /// Removes a connection from all tables when its task ends, even by a panic.
-pub(in crate::conn) struct Stay {
+pub(crate) struct Stay {
     client: Arc<Client>,
     ended: bool,
 }
 
 impl Stay {
-    pub(in crate::conn) fn new(client: &Arc<Client>) -> Self {
+    pub(crate) fn new(client: &Arc<Client>) -> Self {
         Self { client: client.clone(), ended: false }
     }
 
     /// Removes the connection from everything but its output. Returns why it ended; `reason`
     /// applies if no other was given.
-    pub(in crate::conn) fn end(&mut self, reason: CloseReason) -> CloseReason {
+    pub(crate) fn end(&mut self, reason: CloseReason) -> CloseReason {
         self.ended = true;
         let client = &self.client;
         let (ctx, endpoint) = (&client.ctx, &client.endpoint);
@@ -160,10 +160,10 @@ impl Drop for Stay {
 }
 
 /// The handshake's results for the session.
-pub(in crate::conn) struct Opened {
+pub(crate) struct Opened {
     /// Bytes of the protocol that the handshake already read.
-    pub(in crate::conn) input: Vec<u8>,
-    pub(in crate::conn) nonce: String,
+    pub(crate) input: Vec<u8>,
+    pub(crate) nonce: String,
 }
 
 /// The order of INFO and TLS.
@@ -260,7 +260,7 @@ async fn open(client: &Arc<Client>, settings: &Settings) -> Result<Opened, Close
 }
 
 /// Opens an MQTT connection, whose client speaks first.
-pub(in crate::conn) async fn open_mqtt(
+pub(crate) async fn open_mqtt(
     client: &Arc<Client>,
     settings: &Settings,
 ) -> Result<Opened, CloseReason> {

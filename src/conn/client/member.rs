@@ -51,7 +51,7 @@ impl Session {
     }
 
     /// Revalidates the user against its account's new claims.
-    pub(in crate::conn) fn review(&mut self) {
+    pub(crate) fn review(&mut self) {
         self.who.endpoint.set_flag(flag::REVIEW, false);
         let client = self.who.client.clone();
         let (Some(operator), Some(member)) = (&self.who.ctx().operator, &self.member) else {

@@ -21,7 +21,7 @@
 
 mod callout;
 mod connect;
-pub(in crate::conn) mod handshake;
+pub(crate) mod handshake;
 mod hook;
 mod keepalive;
 mod leaf;
@@ -36,7 +36,7 @@ mod traced;
 
 pub use handshake::{serve, serve_console, serve_upgraded};
 pub(in crate::conn) use leaf::LeafLogin;
-pub(in crate::conn) use session::{Session as Identified, read_error};
+pub(crate) use session::{Session as Identified, read_error};
 pub use snapshot::Snapshot;
 pub(super) use trace::traced_payload;
 
@@ -139,7 +139,7 @@ impl Vacant for Rare {
 impl Client {
     /// Creates the state of a connection that came by this protocol. Without a `peer` it comes from
     /// this process.
-    pub(in crate::conn) fn new(
+    pub(crate) fn new(
         ctx: Arc<Context>,
         endpoint: Arc<Endpoint>,
         peer: Option<SocketAddr>,
@@ -387,14 +387,14 @@ impl Client {
     }
 
     /// Logs an error about this client.
-    pub(in crate::conn) fn log_error(&self, text: &str) {
+    pub(crate) fn log_error(&self, text: &str) {
         if self.account().may_log(&self.ctx.hub) {
             self.ctx.hub.log.error(format_args!("{} - {text}", self.label()));
         }
     }
 
     /// Logs a warning about this client.
-    pub(in crate::conn) fn log_warn(&self, text: &str) {
+    pub(crate) fn log_warn(&self, text: &str) {
         if !self.account().may_log(&self.ctx.hub) {
             return;
         }
@@ -403,7 +403,7 @@ impl Client {
         self.ctx.hub.log.warn(format_args!("{} - {text}{suffix}", self.label()));
     }
 
-    pub(in crate::conn) fn log_debug(&self, text: &str) {
+    pub(crate) fn log_debug(&self, text: &str) {
         let log = &self.ctx.hub.log;
         if log.debug_on() {
             log.debug(format_args!("{} - {text}", self.label()));

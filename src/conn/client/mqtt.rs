@@ -34,17 +34,17 @@ impl Client {
         matches!(self.connection, ConnectionType::Mqtt | ConnectionType::MqttWs)
     }
 
-    pub(in crate::conn) fn ctx(&self) -> &Arc<Context> {
+    pub(crate) fn ctx(&self) -> &Arc<Context> {
         &self.ctx
     }
 
     /// Sets the client's address that an HTTP proxy passed on.
-    pub(in crate::conn) fn set_forwarded_for(&self, ip: Option<IpAddr>) {
+    pub(crate) fn set_forwarded_for(&self, ip: Option<IpAddr>) {
         self.ctl().rare.replace(|rare| &mut rare.forwarded_for, ip);
     }
 
     /// Sets the MQTT client id, which log lines show from now on.
-    pub(in crate::conn) fn name_mqtt(&self, id: &str, version: Version) {
+    pub(crate) fn name_mqtt(&self, id: &str, version: Version) {
         let mut ctl = self.ctl();
         ctl.label_suffix = format!(" - {}", quote(id.as_bytes())).into_boxed_str();
         ctl.mqtt = Some(Box::new(Said {
@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Starts the keep-alive timer, which closes the client after `silence` without input.
-    pub(in crate::conn) fn expect_every(&self, silence: Duration) {
+    pub(crate) fn expect_every(&self, silence: Duration) {
         let now = self.ctx.hub.env.clock().now();
         {
             let mut ctl = self.ctl();
@@ -74,7 +74,7 @@ impl Client {
     }
 
     /// Records input from the client, for the keep-alive timer.
-    pub(in crate::conn) fn heard(&self) {
+    pub(crate) fn heard(&self) {
         let mut ctl = self.ctl();
         if ctl.ping_due.is_some() {
             ctl.last_ping_in = self.ctx.hub.env.clock().now();
@@ -82,7 +82,7 @@ impl Client {
     }
 
     /// Suspends the keep-alive while the server handles a packet, since it reads no PINGREQ meanwhile.
-    pub(in crate::conn) fn set_handling(&self, is_handling: bool) {
+    pub(crate) fn set_handling(&self, is_handling: bool) {
         self.heard();
         if let Some(mqtt) = &mut self.ctl().mqtt {
             mqtt.is_handling = is_handling;
@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Records the time of the client's last publish or subscribe.
-    pub(in crate::conn) fn active(&self, now: Mono) {
+    pub(crate) fn active(&self, now: Mono) {
         self.last.store(now.0, Ordering::Relaxed);
     }
 

@@ -108,11 +108,7 @@ impl Caller {
 
     /// A denied subject that an admitted message tells JetStream to publish to.
     #[inline(always)]
-    pub(in crate::conn) fn denied_target(
-        &self,
-        p: &Publication<'_>,
-        result: &Matched,
-    ) -> Option<Vec<u8>> {
+    pub(crate) fn denied_target(&self, p: &Publication<'_>, result: &Matched) -> Option<Vec<u8>> {
         let user = self.permissions.as_ref().filter(|user| user.has_denials())?;
         let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
         let (to, may_be_relayed) = (result.delivered_as(p.subject), result.may_be_relayed());
@@ -353,7 +349,7 @@ impl Caller {
 
     /// Subscribes a client of another protocol, unless `sid` is already in use. Returns whether the
     /// subscription now exists, and logs permission and limit violations.
-    pub(in crate::conn) fn subscribe_to(
+    pub(crate) fn subscribe_to(
         &self,
         state: &State,
         subject: &[u8],
@@ -380,7 +376,7 @@ impl Caller {
     }
 
     /// Ends the subscription of that id.
-    pub(in crate::conn) fn unsubscribe_from(&self, sid: &[u8]) {
+    pub(crate) fn unsubscribe_from(&self, sid: &[u8]) {
         if let Some(sub) = self.endpoint.sub(self.hub.seed, sid) {
             self.client.drop_sub(&self.account, &sub);
         }

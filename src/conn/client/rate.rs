@@ -10,12 +10,12 @@ use std::sync::Arc;
 impl Client {
     /// Its rate limits, if it has any.
     #[inline]
-    pub(in crate::conn) fn throttle(&self) -> Option<Arc<Throttle>> {
+    pub(crate) fn throttle(&self) -> Option<Arc<Throttle>> {
         if self.is_throttled() { self.ctl().throttle.clone() } else { None }
     }
 
     #[inline]
-    pub(in crate::conn) fn is_throttled(&self) -> bool {
+    pub(crate) fn is_throttled(&self) -> bool {
         self.endpoint.flags() & flag::THROTTLED != 0
     }
 
@@ -39,7 +39,7 @@ impl Client {
 
 impl Session {
     /// Waits until the client may publish again, or until its reader has something else to do.
-    pub(in crate::conn) async fn pause<'a>(&self, throttle: &'a Throttle) -> Place<'a> {
+    pub(crate) async fn pause<'a>(&self, throttle: &'a Throttle) -> Place<'a> {
         let clock = self.who.hub.env.clock();
         let place = throttle.pause(clock, &self.who.endpoint, || self.is_outdated()).await;
         // The client's PONG or PINGREQ may wait behind its messages.

@@ -41,21 +41,21 @@ const STALL_REPORTED: Duration = Duration::from_millis(5);
 
 /// The account, permissions and connection that every operation needs. Only CONNECT and reload
 /// change them.
-pub(in crate::conn) struct Caller {
-    pub(in crate::conn) hub: Arc<Hub>,
+pub(crate) struct Caller {
+    pub(crate) hub: Arc<Hub>,
     pub(super) endpoint: Arc<Endpoint>,
-    pub(in crate::conn) client: Arc<Client>,
-    pub(in crate::conn) account: Arc<Account>,
+    pub(crate) client: Arc<Client>,
+    pub(crate) account: Arc<Account>,
     pub(super) permissions: Option<Arc<Checker>>,
     pub(super) uncached: bool,
 }
 
 impl Caller {
-    pub(in crate::conn) fn ctx(&self) -> &Arc<Context> {
+    pub(crate) fn ctx(&self) -> &Arc<Context> {
         &self.client.ctx
     }
 
-    pub(in crate::conn) fn publisher(&self, now: Mono) -> Publisher<'_> {
+    pub(crate) fn publisher(&self, now: Mono) -> Publisher<'_> {
         Publisher {
             hub: &self.hub,
             endpoint: &self.endpoint,
@@ -77,8 +77,8 @@ impl Caller {
 }
 
 /// The state that operations change.
-pub(in crate::conn) struct State {
-    pub(in crate::conn) limits: Limits,
+pub(crate) struct State {
+    pub(crate) limits: Limits,
     pub(super) awaits_connect: bool,
     /// Whether any operation was processed. Without authentication, none has to be a CONNECT.
     has_begun: bool,
@@ -106,9 +106,9 @@ pub(super) enum Leaving {
 }
 
 /// The reader of a connection.
-pub(in crate::conn) struct Session {
-    pub(in crate::conn) who: Caller,
-    pub(in crate::conn) state: State,
+pub(crate) struct Session {
+    pub(crate) who: Caller,
+    pub(crate) state: State,
     /// The options of all CONNECTs so far.
     pub(super) options: Option<Arc<Connect>>,
     /// See [`crate::auth::authenticator::Identity::proof`].
@@ -153,7 +153,7 @@ enum Turn {
 impl Session {
     /// Creates a session. `settings` are those that the handshake used; the first turn notices
     /// newer ones.
-    pub(in crate::conn) fn new(client: Arc<Client>, opened: Opened, settings: &Settings) -> Self {
+    pub(crate) fn new(client: Arc<Client>, opened: Opened, settings: &Settings) -> Self {
         let ctx = client.ctx.clone();
         let options = &settings.options;
         let state = State {
@@ -407,12 +407,12 @@ impl Session {
     }
 
     /// Whether a reload has changed the settings.
-    pub(in crate::conn) fn is_outdated(&self) -> bool {
+    pub(crate) fn is_outdated(&self) -> bool {
         self.who.ctx().settings.load().generation != self.settings_generation
     }
 
     /// Applies new settings after a reload. A client that is in is authenticated again.
-    pub(in crate::conn) async fn take_over_settings(&mut self) {
+    pub(crate) async fn take_over_settings(&mut self) {
         let settings = self.load_settings();
         if self.options.is_none() && !self.state.has_begun {
             self.await_login(&settings);
@@ -455,7 +455,7 @@ impl Session {
     }
 
     /// Waits briefly for a subscriber that is far behind.
-    pub(in crate::conn) async fn wait_for(&self, target: &Endpoint) {
+    pub(crate) async fn wait_for(&self, target: &Endpoint) {
         let clock = self.who.hub.env.clock();
         let start = clock.now();
         if !target.out.stall(STALL_MAX).await {
@@ -474,7 +474,7 @@ impl Session {
     }
 
     /// The receiver of [`Settings::followers`].
-    pub(in crate::conn) fn into_following(self) -> watch::Receiver<()> {
+    pub(crate) fn into_following(self) -> watch::Receiver<()> {
         self.follows
     }
 }
@@ -524,7 +524,7 @@ impl Caller {
     }
 
     #[inline]
-    pub(in crate::conn) fn traced(&self) -> bool {
+    pub(crate) fn traced(&self) -> bool {
         self.endpoint.flags() & flag::TRACE != 0
     }
 
@@ -533,7 +533,7 @@ impl Caller {
     }
 }
 
-pub(in crate::conn) fn read_error(e: &std::io::Error) -> CloseReason {
+pub(crate) fn read_error(e: &std::io::Error) -> CloseReason {
     match e.kind() {
         std::io::ErrorKind::UnexpectedEof => CloseReason::ClientClosed,
         _ => CloseReason::ReadError,

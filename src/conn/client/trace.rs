@@ -13,7 +13,7 @@ impl Client {
     }
 
     /// Traces an incoming operation.
-    pub(in crate::conn) fn trace_in(&self, verb: &str, args: &[u8]) {
+    pub(crate) fn trace_in(&self, verb: &str, args: &[u8]) {
         self.trace_op("<<-", verb, args);
     }
 
@@ -33,7 +33,7 @@ impl Client {
     }
 
     /// Traces a payload with its CRLF.
-    pub(in crate::conn) fn trace_payload(&self, arrow: &str, payload: &[u8], header_len: usize) {
+    pub(crate) fn trace_payload(&self, arrow: &str, payload: &[u8], header_len: usize) {
         use crate::broker::endpoint::Owner;
         let payload = &payload[..payload.len().saturating_sub(2)];
         if let Some(text) = traced_payload(&self.ctx.settings.load().options, payload, header_len) {

@@ -18,7 +18,7 @@ pub use cookies::Cookies;
 pub use request::Protocol;
 
 use super::context::Context;
-use super::{client, leaf, mqtt};
+use super::{client, leaf};
 use crate::auth::users::ConnectionType;
 use crate::base::limits::WEBSOCKET_HANDSHAKE_TIMEOUT;
 use crate::base::net::Stream;
@@ -70,8 +70,13 @@ pub struct Upgraded {
     pub forwarded_for: Option<IpAddr>,
 }
 
-/// Serves a connection until it ends.
-pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) {
+/// Serves a connection until it ends. One that asks for MQTT goes to `serve_mqtt`.
+pub async fn serve<F: Future<Output = ()>>(
+    ctx: Arc<Context>,
+    stream: Stream,
+    peer: Option<SocketAddr>,
+    serve_mqtt: impl FnOnce(Arc<Context>, Stream, Upgraded) -> F,
+) {
     // If this cannot be set, the client is already gone.
     if stream.keep_alive().is_err() {
         return;
@@ -93,7 +98,7 @@ pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) 
     match opened {
         Some(Ok(upgraded)) => match upgraded.protocol {
             Protocol::Nats => client::serve_upgraded(ctx, stream, peer, upgraded).await,
-            Protocol::Mqtt => mqtt::serve_upgraded(ctx, stream, peer, upgraded).await,
+            Protocol::Mqtt => serve_mqtt(ctx, stream, upgraded).await,
             Protocol::Leafnode => leaf::accept_upgraded(ctx, stream, peer, upgraded).await,
         },
         Some(Err(problem)) => {

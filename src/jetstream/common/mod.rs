@@ -12,6 +12,7 @@
 //! | [`kept_reply`] | reply subjects that wait for their answer |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
 //! | [`metadata`] | what servers write into the metadata of streams and consumers |
+//! | [`policy`] | how MQTT's streams differ from others |
 //! | [`questions`] | other servers' questions about streams and consumers |
 //! | [`request`] | API requests and their queues |
 //! | [`requester`] | the client behind a request |
@@ -32,6 +33,7 @@ pub mod kept_reply;
 pub mod latencies;
 pub mod lines;
 pub mod metadata;
+pub mod policy;
 pub mod questions;
 pub mod request;
 pub mod requester;

@@ -1,6 +1,7 @@
 //! Tracks the storage used per account and per server, and enforces their limits.
 
 use super::account::AccountContext;
+use super::policy::Policy;
 use crate::base::limits::MQTT_RESERVE_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
@@ -156,7 +157,7 @@ impl AccountContext {
             return Err(errors::ACCOUNT_RESOURCES_EXCEEDED);
         }
         // As upstream, the last message may exceed the server's limit. It must not take MQTT's reserve.
-        let more = if leaves_reserve(stream) { grown + size } else { grown };
+        let more = if Policy::of(&stream.name).leaves_reserve { grown + size } else { grown };
         if self.ctx.usage.get(storage).saturating_add(more) > self.server_max(stream)
             || self.memory_left(stream) < grown + size
         {
@@ -197,10 +198,7 @@ impl AccountContext {
         let space = self.ctx.hub.env.space();
         match stream.storage {
             StorageType::Memory => u64::MAX,
-            // MQTT's subscribers write these in order to take messages, which makes room.
-            _ if matches!(&*stream.name, "$MQTT_sess" | "$MQTT_out") => {
-                space.admitted_with_reserve()
-            }
+            _ if Policy::of(&stream.name).takes_reserve => space.admitted_with_reserve(),
             StorageType::File if self.full_replica(stream).is_some() => 0,
             StorageType::File => space.admitted(),
         }
@@ -270,13 +268,11 @@ impl AccountContext {
     }
 }
 
-/// Whether a stream holds what MQTT clients publish. Only subscribers remove that, and they cannot
-/// connect without room for their sessions.
-fn leaves_reserve(stream: &StreamConfig) -> bool {
-    matches!(&*stream.name, "$MQTT_msgs" | "$MQTT_qos2in" | "$MQTT_rmsgs")
-}
-
 /// The part of a storage limit up to which a stream takes messages.
 fn usable(max: u64, stream: &StreamConfig) -> u64 {
-    if leaves_reserve(stream) { max - (max / 16).min(MQTT_RESERVE_MAX) } else { max }
+    if Policy::of(&stream.name).leaves_reserve {
+        max - (max / 16).min(MQTT_RESERVE_MAX)
+    } else {
+        max
+    }
 }

@@ -54,6 +54,7 @@ use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, service};
 use crate::jetstream::common::kept_reply::KeptReply;
+use crate::jetstream::common::policy::Policy;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::held::Held;
@@ -549,10 +550,7 @@ fn hold_filters(account: &JsAccount, config: &ConsumerConfig) -> Option<Box<Held
 
 /// The prefixes of the consumer's ack and flow control subjects.
 fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
-    // MQTT's consumers of groups and of PUBRELs have namesakes in other domains, which acks reach too.
-    let has_namesakes =
-        matches!(stream, "$MQTT_msgs" | "$MQTT_out") && consumer.starts_with("$MQTT_");
-    let names = match account.ctx.features.ack_fc_v2 || has_namesakes {
+    let names = match account.ctx.features.ack_fc_v2 || Policy::of(stream).is_namesake(consumer) {
         false => format!("{stream}.{consumer}."),
         true => format!("{}{stream}.{consumer}.", account.ack_tokens),
     };

@@ -11,6 +11,7 @@ use super::{State, Stream, StreamConsumer};
 use crate::base::disk::DiskUse;
 use crate::base::long_step;
 use crate::broker::{Posts, Work, service};
+use crate::jetstream::common::policy::Policy;
 use crate::model::{ConsumerConfig, DeliverPolicy, RetentionPolicy};
 use crate::store::stream::{Effects, Filter, StoredMessage};
 use crate::wire::subject;
@@ -215,8 +216,9 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     // Only a search without a budget is sure to reach the end.
     let undecided =
         stream.replica().filter(|_| budget == u64::MAX).and_then(|it| it.take_undecided());
-    // The consumers of MQTT sessions may have been in memory, and none of them may be back.
-    if stream.num_consumers() > 0 || stream.name == "$MQTT_msgs" && !stream.ctx.is_clustered() {
+    let has_lost_consumers =
+        Policy::of(&stream.name).outlives_consumers && !stream.ctx.is_clustered();
+    if stream.num_consumers() > 0 || has_lost_consumers {
         remove_unneeded(stream, b">", 1, &mut budget);
     } else if let Some(from) = undecided {
         remove_unneeded(stream, b">", from, &mut budget);

@@ -23,7 +23,7 @@ pub fn write(monitor: &Monitor, assets: Option<&Assets>, text: &mut Text) {
     server(monitor, text);
     traffic(monitor, text);
     accounts(monitor, text);
-    if monitor.ctx.mqtt.port().is_some() || monitor.ctx.websocket.get().is_some() {
+    if monitor.ctx.mqtt_port.get().is_some() || monitor.ctx.websocket.get().is_some() {
         mqtt_clients(monitor, text);
     }
     assets.into_iter().for_each(|assets| mqtt_state(assets, text));

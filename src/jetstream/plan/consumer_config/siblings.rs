@@ -4,6 +4,7 @@ use super::{Setting, filters};
 use crate::base::limits::MAX_SOURCING_CONSUMERS;
 use crate::config::accounts::AccountJetStream;
 use crate::ds::overlap::{Steps, SubjectIndex};
+use crate::jetstream::common::policy::Policy;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::stream_config::invalid;
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy, RetentionPolicy, StreamConfig};
@@ -100,8 +101,7 @@ pub fn is_limited(stream: &StreamConfig, account: &AccountJetStream) -> bool {
 /// The stream's limit of consumers, if it has one.
 fn max(setting: &Setting<'_>) -> Option<usize> {
     let of_server = match setting.server.default_max_consumers {
-        // MQTT needs a consumer for each subscription, and the default is meant for applications.
-        _ if matches!(&*setting.stream.name, "$MQTT_msgs" | "$MQTT_out") => -1,
+        _ if Policy::of(&setting.stream.name).has_subscribers => -1,
         0 => DEFAULT_MAX,
         max => max,
     };

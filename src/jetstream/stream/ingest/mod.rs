@@ -69,6 +69,7 @@ use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service};
 use crate::jetstream::common::footprint::Footprint;
+use crate::jetstream::common::policy::Policy;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group;
 use crate::jetstream::held::Held;
@@ -204,7 +205,7 @@ impl Service for Stream {
         let routed = self.as_routed(arrivals, is_foreign || !by.scope.relayed.is_empty());
         let arrivals = routed.as_deref().unwrap_or(arrivals);
         let accepted =
-            self.name.starts_with("$MQTT_").then(|| self.for_mqtt_domain(arrivals)).flatten();
+            Policy::of(&self.name).has_namesakes.then(|| self.for_mqtt_domain(arrivals)).flatten();
         let arrivals = accepted.as_deref().unwrap_or(arrivals);
         match posts.trace() {
             _ if arrivals.is_empty() => {}

@@ -10,12 +10,12 @@ use super::publish::{Cause, Message, Outlet};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
 use crate::base::sorted::SortedSet;
-use crate::conn::mqtt::all;
-use crate::conn::mqtt::api::kind::STORE;
-use crate::conn::mqtt::api::{ApiError, Get, Stored, Then, unless};
-use crate::conn::mqtt::delivery::receiver::{Kept, Link};
-use crate::conn::mqtt::extras::Extras;
-use crate::conn::mqtt::names::{UNRELEASED, read_unreleased, unreleased};
+use crate::mqtt::all;
+use crate::mqtt::api::kind::STORE;
+use crate::mqtt::api::{ApiError, Get, Stored, Then, unless};
+use crate::mqtt::delivery::receiver::{Kept, Link};
+use crate::mqtt::extras::Extras;
+use crate::mqtt::names::{UNRELEASED, read_unreleased, unreleased};
 use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Version, kind, topic};
 use hashbrown::HashMap;
 

@@ -26,8 +26,8 @@ mod routes;
 mod subscribe;
 mod unreleased;
 
-use super::Pace;
 use super::delivery::receiver::{Link, Receiver};
+use super::{Mqtt, Pace};
 use crate::auth::users::ConnectionType;
 use crate::base::lazy_box::LazyBox;
 use crate::base::limits::{
@@ -62,6 +62,7 @@ const PACKETS_PER_LOOK: usize = 1024;
 
 /// An MQTT connection.
 pub(super) struct Connection {
+    mqtt: Arc<Mqtt>,
     /// Its identity and limits.
     pub(super) inner: Identified,
     /// Its output.
@@ -122,6 +123,7 @@ enum Turn {
 
 /// Serves an MQTT connection until it ends.
 pub fn serve(
+    mqtt: Arc<Mqtt>,
     ctx: Arc<Context>,
     stream: Stream,
     peer: Option<SocketAddr>,
@@ -129,11 +131,12 @@ pub fn serve(
     // Not async, so that the task keeps no room for the arguments.
     let receiver = Receiver::new(ctx.registry.next_cid(), stream, &ctx.hub);
     let client = Client::new(ctx, receiver.endpoint.clone(), peer, ConnectionType::Mqtt);
-    run(client, receiver)
+    run(mqtt, client, receiver)
 }
 
 /// Serves a connection over WebSocket until it ends, from after its HTTP request on.
 pub async fn serve_upgraded(
+    mqtt: Arc<Mqtt>,
     ctx: Arc<Context>,
     stream: Stream,
     peer: Option<SocketAddr>,
@@ -145,13 +148,13 @@ pub async fn serve_upgraded(
     endpoint.out.set_websocket(endpoint, upgraded.session, upgraded.tls);
     let client = Client::new(ctx, endpoint.clone(), peer, ConnectionType::MqttWs);
     client.set_forwarded_for(upgraded.forwarded_for);
-    run(client, receiver).await;
+    run(mqtt, client, receiver).await;
 }
 
-async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
+async fn run(mqtt: Arc<Mqtt>, client: Arc<Client>, receiver: Arc<Receiver>) {
     let mut stay = Stay::new(&client);
     // Boxed, so that the task keeps no room for the handshake.
-    let opened = Box::pin(Connection::open(&client, receiver)).await;
+    let opened = Box::pin(Connection::open(mqtt, &client, receiver)).await;
     let following = match opened {
         Ok(mut connection) => {
             let ended = connection.run().await;
@@ -172,7 +175,11 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
 
 impl Connection {
     /// Completes the handshake of the transport.
-    async fn open(client: &Arc<Client>, receiver: Arc<Receiver>) -> Result<Box<Self>, CloseReason> {
+    async fn open(
+        mqtt: Arc<Mqtt>,
+        client: &Arc<Client>,
+        receiver: Arc<Receiver>,
+    ) -> Result<Box<Self>, CloseReason> {
         client.apply_settings();
         client.set_trace();
         client.log_debug("Client connection created");
@@ -182,6 +189,7 @@ impl Connection {
         let inner = Identified::new(client.clone(), Opened { input: Vec::new(), nonce }, &settings);
         let options = &settings.options.mqtt;
         Ok(Box::new(Self {
+            mqtt,
             inner,
             client: receiver,
             link: None,

@@ -3,8 +3,8 @@
 use crate::base::Mono;
 use crate::base::cache::{Budget, Cached};
 use crate::base::sorted::SortedMap;
-use crate::conn::mqtt::api::Message;
 use crate::ds::subject_tree::SubjectTree;
+use crate::mqtt::api::Message;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     /// The message, if it was loaded lately.
-    pub(in crate::conn::mqtt) fn cached(&self, now: Mono) -> Option<Arc<Message>> {
+    pub(in crate::mqtt) fn cached(&self, now: Mono) -> Option<Arc<Message>> {
         self.copy.with(|(message, at)| (now.since(*at) < COPY_LIFE).then(|| message.clone()))?
     }
 }

@@ -2,8 +2,8 @@
 
 use super::Connection;
 use crate::broker::CloseReason;
-use crate::conn::mqtt::api::ApiError;
-use crate::conn::mqtt::session::Unsaved;
+use crate::mqtt::api::ApiError;
+use crate::mqtt::session::Unsaved;
 use crate::wire::mqtt::{Malformed, Property, Reason, Version, answer};
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -133,7 +133,7 @@ impl Connection {
         let table = if is_connected { disconnects } else { refuses };
         let bad_frame = self.client.endpoint.out.websocket().and_then(|session| session.problem());
         let reason = ended.reason.or(bad_frame.as_ref().map(|_| Reason::PROTOCOL_ERROR));
-        let reason = reason.unwrap_or_else(|| table(ended.close, ctx.mqtt.redirects()));
+        let reason = reason.unwrap_or_else(|| table(ended.close, self.mqtt.redirects()));
         let text = ended.text.as_deref().or(bad_frame.as_deref()).unwrap_or(ended.close.as_str());
         let text: String = text.chars().filter(|c| !c.is_control()).take(TEXT_MAX).collect();
         let (settings, mut properties) = (ctx.settings.load(), Vec::new());

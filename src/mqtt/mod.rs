@@ -16,7 +16,7 @@
 //! names.rs        stream, subject and header names shared with upstream
 //! ```
 //!
-//! A connection is a [`Client`](super::Client) like any other: it has its identity, account, limits
+//! A connection is a [`Client`](crate::conn::Client) like any other: it has its identity, account, limits
 //! and timers from there, and monitoring sees it there. Sessions, retained messages and messages
 //! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
@@ -36,12 +36,12 @@ mod will;
 
 pub use connection::{serve, serve_upgraded};
 
-use super::context::Context;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks;
 use crate::base::{Clock, Mono};
 use crate::broker::{Account, CloseReason, Hub};
+use crate::conn::Context;
 use crate::wire::connect::Connect;
 use hashbrown::HashMap;
 use session::table::Sessions;
@@ -62,8 +62,6 @@ const STOP_MAX: Duration = Duration::from_secs(2);
 /// State shared by a server's MQTT clients.
 #[derive(Debug)]
 pub struct Mqtt {
-    /// The listener's port, once it is open.
-    port: OnceLock<u16>,
     /// The server is in lame duck mode, or shuts down at its end.
     is_lame_duck: AtomicBool,
     /// The options of all clients without credentials.
@@ -74,7 +72,6 @@ pub struct Mqtt {
 impl Default for Mqtt {
     fn default() -> Self {
         Self {
-            port: OnceLock::new(),
             is_lame_duck: AtomicBool::new(false),
             anonymous: OnceLock::new(),
             accounts: Mutex::new(Rank::Leaf, HashMap::new()),
@@ -83,17 +80,6 @@ impl Default for Mqtt {
 }
 
 impl Mqtt {
-    /// The port where clients connect.
-    pub fn port(&self) -> Option<u16> {
-        self.port.get().copied()
-    }
-
-    /// Records the listener's port.
-    pub fn opened_at(&self, port: u16) {
-        // The listener opens only once.
-        let _ = self.port.set(port);
-    }
-
     /// From now on, clients that the server's end closes are told to use another one.
     pub fn redirect(&self) {
         self.is_lame_duck.store(true, Ordering::Relaxed);

@@ -3,8 +3,8 @@
 use crate::base::json::is_zero;
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
 use crate::base::small_map::SmallMap;
-use crate::conn::mqtt::consumers::LEVEL_ABOVE;
-use crate::conn::mqtt::shared::GROUP;
+use crate::mqtt::consumers::LEVEL_ABOVE;
+use crate::mqtt::shared::GROUP;
 use crate::wire::mqtt::topic::{self, Pattern};
 use crate::wire::mqtt::{Malformed, Qos};
 use data_encoding::HEXLOWER;

@@ -5,7 +5,7 @@
 
 use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
-use crate::conn::mqtt::until;
+use crate::mqtt::until;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

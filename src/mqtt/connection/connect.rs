@@ -8,12 +8,12 @@ use crate::base::limits::{MQTT_ALIASES_MAX, MQTT_RECEIVE_MAX};
 use crate::broker::CloseReason;
 use crate::config::mqtt::MqttOptions;
 use crate::conn::input::poll_once;
-use crate::conn::mqtt::delivery::receiver::Link;
-use crate::conn::mqtt::delivery::requests::Requests;
-use crate::conn::mqtt::names::SESSIONS;
-use crate::conn::mqtt::session::table::{Reserved, Sessions};
-use crate::conn::mqtt::session::{Live, NEVER, Session, Unusable};
-use crate::conn::mqtt::{max_ack_pending, wall_ms, will};
+use crate::mqtt::delivery::receiver::Link;
+use crate::mqtt::delivery::requests::Requests;
+use crate::mqtt::names::SESSIONS;
+use crate::mqtt::session::table::{Reserved, Sessions};
+use crate::mqtt::session::{Live, NEVER, Session, Unusable};
+use crate::mqtt::{max_ack_pending, wall_ms, will};
 use crate::wire::connect::Connect as Options;
 use crate::wire::mqtt::answer::{code, connack, connack5};
 use crate::wire::mqtt::{Connect, Property, Reason, Refused, Version};
@@ -94,7 +94,7 @@ impl Connection {
         let reads_jwts = ctx.operator.is_some() || self.inner.admits_strangers();
         let own = || Arc::new(credentials(&connect, reads_jwts));
         let is_anonymous = connect.user.is_none() && connect.password.is_none();
-        let login = if is_anonymous { ctx.mqtt.anonymous.get_or_init(own).clone() } else { own() };
+        let login = if is_anonymous { self.mqtt.anonymous.get_or_init(own).clone() } else { own() };
         // Logins of all accounts share their threads, so this must not wait for one's allowance.
         self.inner.identify_by(login).await?;
         self.allowance().admit(pin!(self.enter(connect, &granted, &options.mqtt))).await
@@ -110,7 +110,7 @@ impl Connection {
         let client = self.inner.who.client.clone();
         let ctx = client.ctx();
         let began = ctx.hub.env.clock().now();
-        let sessions = ctx.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
+        let sessions = self.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
         if self.version == Version::V5 {
             sessions.listen_for_replies();
         }

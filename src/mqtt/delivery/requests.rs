@@ -6,7 +6,7 @@
 
 use crate::base::Mono;
 use crate::base::limits::{MQTT_REQUEST_BYTES_MAX, MQTT_REQUESTS_MAX};
-use crate::conn::mqtt::extras::Extras;
+use crate::mqtt::extras::Extras;
 use std::collections::VecDeque;
 use std::time::Duration;
 

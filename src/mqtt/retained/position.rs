@@ -1,7 +1,7 @@
 //! How far the index has read its stream, by deliveries and by gets.
 
 use crate::base::Mono;
-use crate::conn::mqtt::names::Delivered;
+use crate::mqtt::names::Delivered;
 use std::time::Duration;
 
 /// A consumer that works is faster than gets, so one that this many have overtaken is replaced.
