@@ -136,6 +136,7 @@ impl Connection {
         match Connect::read(body, self.refuses_qos2) {
             Ok(connect) => {
                 self.version = connect.version;
+                (self.is_3_1, self.is_bridge) = (connect.is_3_1, connect.is_bridge);
                 self.client.meet(&connect);
                 Ok(connect)
             }
@@ -310,7 +311,8 @@ impl Connection {
         present: bool,
     ) -> Result<(), Ended> {
         if self.version == Version::V3 {
-            self.client.send(&connack(code::ACCEPTED, present));
+            // MQTT 3.1 has no such flag.
+            self.client.send(&connack(code::ACCEPTED, present && !self.is_3_1));
             return Ok(());
         }
         let inbox = format!("_INBOX/{}", session.hash);

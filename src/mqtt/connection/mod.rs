@@ -45,7 +45,9 @@ use crate::conn::context::Context;
 use crate::conn::input::{poll_once, until_closed};
 use crate::conn::websocket::{self, Upgraded};
 use crate::wire::mqtt::answer::PINGRESP;
-use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Split, Version, Will, kind, split};
+use crate::wire::mqtt::{
+    Ack, Malformed, Publish, Reason, Split, Version, Will, kind, split, split_3_1,
+};
 use ended::{Ended, too_large};
 use publish::Outlet;
 use std::net::SocketAddr;
@@ -70,6 +72,9 @@ pub(super) struct Connection {
     /// `None` before CONNECT.
     pub(super) link: Option<Link>,
     version: Version,
+    /// See [`crate::wire::mqtt::Connect`].
+    is_3_1: bool,
+    is_bridge: bool,
     will: Option<Box<Will>>,
     /// The sequence of the will's stored copy.
     pub(super) stored_will: Option<u64>,
@@ -194,6 +199,8 @@ impl Connection {
             client: receiver,
             link: None,
             version: Version::V3,
+            is_3_1: false,
+            is_bridge: false,
             will: None,
             stored_will: None,
             aliases: SmallMap::default(),
@@ -452,7 +459,8 @@ impl Connection {
                 let other = Malformed::NotConnect(first & 0xf0);
                 return Err(if websocket { Malformed::Websocket } else { other }.into());
             }
-            let (kind, flags, body, len) = match split(self.version, rest)? {
+            let next = if self.is_3_1 { split_3_1(rest) } else { split(self.version, rest) };
+            let (kind, flags, body, len) = match next? {
                 Split::Packet { kind, flags, body, len } => (kind, flags, body, len),
                 Split::Incomplete { need, .. } => {
                     self.check_size(need)?;

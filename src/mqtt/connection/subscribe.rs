@@ -104,6 +104,9 @@ impl Connection {
     ) -> Asked {
         let is_first = earlier.insert(filter.clone());
         let mqtt::Filter { qos, no_local, retain_as_published, retained, .. } = *entry;
+        // A group is not its member's own.
+        let no_local = no_local || self.is_bridge && filter.share.is_none();
+        let retain_as_published = retain_as_published || self.is_bridge;
         let gets_retained = match retained {
             _ if filter.share.is_some() => false,
             SendRetained::Always => true,

@@ -13,6 +13,11 @@ use crate::base::secret::Secret;
 pub struct Connect {
     /// The protocol of the connection.
     pub version: Version,
+    /// It is MQTT 3.1, which differs from 3.1.1 in a few flags.
+    pub is_3_1: bool,
+    /// The client is another broker, and wants its subscriptions to have "no local" and "retain as
+    /// published". This is Mosquitto's extension of the versions before 5.
+    pub is_bridge: bool,
     /// Empty if the server is to assign the id.
     pub client_id: String,
     /// An existing session is discarded. In MQTT 3.1.1 the new one also ends with the connection.
@@ -65,6 +70,9 @@ pub struct Refused {
     pub problem: Malformed,
 }
 
+/// The bit of the protocol level that marks a bridge.
+const BRIDGE: u8 = 0x80;
+
 const CLEAN: u8 = 0x02;
 const WILL: u8 = 0x04;
 const WILL_RETAIN: u8 = 0x20;
@@ -98,15 +106,17 @@ impl Connect {
             *code = Some(with);
             problem
         };
-        match fields.bytes("protocol name")? {
-            b"MQTT" => {}
-            b"MQIsdp" => return Err(Malformed::OldProtocol),
+        self.is_3_1 = match fields.bytes("protocol name")? {
+            b"MQTT" => false,
+            b"MQIsdp" => true,
             other => return Err(Malformed::Protocol(other.to_vec())),
-        }
-        self.version = match fields.byte("protocol level")? {
-            4 => Version::V3,
-            5 => Version::V5,
-            other => return Err(refuse(code::VERSION, Malformed::Version(other))),
+        };
+        let level = fields.byte("protocol level")?;
+        self.is_bridge = level & BRIDGE != 0;
+        self.version = match (self.is_3_1, level & !BRIDGE) {
+            (true, 3) | (false, 4) => Version::V3,
+            (false, 5) if !self.is_bridge => Version::V5,
+            _ => return Err(refuse(code::VERSION, Malformed::Version(level))),
         };
         let (flags, is_v3) = (fields.byte("flags")?, self.version == Version::V3);
         self.keep_alive_s = fields.number("keep alive")?;
@@ -124,14 +134,13 @@ impl Connect {
         if flags & WILL != 0 {
             self.will = Some(Will::read(self.version, &mut fields, qos, retain)?);
         }
-        if flags & USER != 0 {
-            let name = match fields.bytes("user name")? {
-                b"" if is_v3 => Err(Malformed::NoUser),
-                name => text(name, "user name"),
-            };
+        // MQTT 3.1 lets a client leave out the credentials that its flags announce.
+        let has = |flag, rest: &Fields<'_>| flags & flag != 0 && !(self.is_3_1 && rest.is_empty());
+        if has(USER, &fields) {
+            let name = text(fields.bytes("user name")?, "user name");
             self.user = Some(name.map_err(|e| refuse(code::CREDENTIALS, e))?.to_owned());
         }
-        if flags & PASSWORD != 0 {
+        if has(PASSWORD, &fields) {
             let password = String::from_utf8_lossy(fields.bytes("password")?);
             self.password = Some(password.into_owned().into());
         }
@@ -165,7 +174,7 @@ impl Connect {
         if id.is_empty() && !self.clean && self.version == Version::V3 {
             return Err(Malformed::NoClientId);
         }
-        check_client_id(id, self.version)
+        check_client_id(id)
     }
 
     /// Encodes the packet.
@@ -201,8 +210,13 @@ impl Connect {
             flags |= PASSWORD;
             write_bytes(&mut rest, password.as_bytes());
         }
-        let level = if is_v5 { 5 } else { 4 };
-        frame(kind::CONNECT, &[&b"\0\x04MQTT"[..], &[level, flags], &rest].concat())
+        let (name, level): (&[u8], u8) = match self.version {
+            Version::V3 if self.is_3_1 => (b"\0\x06MQIsdp", 3),
+            Version::V3 => (b"\0\x04MQTT", 4),
+            Version::V5 => (b"\0\x04MQTT", 5),
+        };
+        let level = if self.is_bridge { level | BRIDGE } else { level };
+        frame(kind::CONNECT, &[name, &[level, flags], &rest].concat())
     }
 }
 
@@ -250,8 +264,7 @@ fn will_options(flags: u8) -> Result<(Qos, bool), Malformed> {
 
 /// Whether a client can have this id.
 pub fn is_client_id(id: &str) -> bool {
-    (1..=MQTT_CLIENT_ID_MAX).contains(&id.len())
-        && check_client_id(id.as_bytes(), Version::V5).is_ok()
+    (1..=MQTT_CLIENT_ID_MAX).contains(&id.len()) && check_client_id(id.as_bytes()).is_ok()
 }
 
 /// Whether a client id can be one token of a subject.
@@ -259,11 +272,10 @@ pub fn is_token(id: &[u8]) -> bool {
     !id.iter().any(|byte| b" .*>".contains(byte))
 }
 
-/// In MQTT 3.1.1 the id must be [a token](is_token), as upstream's servers need it to be.
-fn check_client_id(id: &[u8], version: Version) -> Result<(), Malformed> {
+fn check_client_id(id: &[u8]) -> Result<(), Malformed> {
     let field = "client ID";
     text(id, field)?;
-    match id.iter().any(u8::is_ascii_control) || version == Version::V3 && !is_token(id) {
+    match id.iter().any(u8::is_ascii_control) {
         true => Err(Malformed::Character { field, text: id.to_vec() }),
         false => Ok(()),
     }

@@ -37,8 +37,6 @@ pub enum Malformed {
     Null { field: &'static str, text: Vec<u8> },
     #[error("invalid character in {field} {}", quote(.text))]
     Character { field: &'static str, text: Vec<u8> },
-    #[error("older protocol {:?} not supported", "MQIsdp")]
-    OldProtocol,
     #[error("expected connect packet with protocol name \"MQTT\", got {}", quote(.0))]
     Protocol(Vec<u8>),
     #[error("unacceptable protocol version of {0}")]
@@ -59,8 +57,6 @@ pub enum Malformed {
     NoClientId,
     #[error("empty Will topic not allowed")]
     NoWillTopic,
-    #[error("empty user name not allowed")]
-    NoUser,
     #[error("topic cannot be empty")]
     NoTopic,
     #[error("topic filter cannot be empty")]

@@ -1,4 +1,4 @@
-//! The packets of MQTT 3.1.1 and MQTT 5.
+//! The packets of MQTT 3.1, 3.1.1 and 5.
 //!
 //! ```text
 //! packet.rs       splits the first packet off the input; validates the fixed header
@@ -39,7 +39,7 @@ pub use ack::Ack;
 pub use connect::{Connect, Refused, Will};
 pub use disconnect::Disconnect;
 pub use error::Malformed;
-pub use packet::{Split, kind, split};
+pub use packet::{Split, kind, split, split_3_1};
 pub use properties::{Place, Properties, Property};
 pub use publish::Publish;
 pub use reason::Reason;
@@ -53,7 +53,7 @@ pub type Qos = u8;
 /// The protocol of a connection, which its CONNECT names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Version {
-    /// MQTT 3.1.1.
+    /// MQTT 3.1.1 and 3.1.
     #[default]
     V3,
     /// MQTT 5.0.

@@ -52,11 +52,25 @@ pub enum Split<'a> {
 /// # Errors
 /// If the fixed header's flags or remaining length are invalid.
 pub fn split(version: Version, input: &[u8]) -> Result<Split<'_>, Malformed> {
+    split_ignoring(0, version, input)
+}
+
+/// Like [`split`] for MQTT 3.1, which marks any repeated packet as a duplicate.
+///
+/// # Errors
+/// As [`split`].
+pub fn split_3_1(input: &[u8]) -> Result<Split<'_>, Malformed> {
+    const DUP: u8 = 8;
+    split_ignoring(DUP, Version::V3, input)
+}
+
+#[inline]
+fn split_ignoring(ignored: u8, version: Version, input: &[u8]) -> Result<Split<'_>, Malformed> {
     let Some((first, rest)) = input.split_first() else {
         return Ok(Split::Incomplete { kind: None, need: 0 });
     };
     let (kind, flags) = (first & 0xf0, first & 0x0f);
-    check_flags(version, kind, flags)?;
+    check_flags(version, kind, flags & !ignored)?;
     let Some((remaining, digits)) = length(rest)? else {
         return Ok(Split::Incomplete { kind: Some(kind), need: 0 });
     };

@@ -93,7 +93,8 @@ fn a_connect_is_refused_for_what_is_wrong_with_it() {
     };
     check(b"", None, "error reading protocol name: unexpected EOF");
     check(b"\0\x04MQ", None, "error reading protocol name: unexpected EOF");
-    check(b"\0\x06MQIsdp\x03", None, "older protocol \"MQIsdp\" not supported");
+    check(b"\0\x06MQIsdp\x04", Some(code::VERSION), "unacceptable protocol version of 4");
+    check(b"\0\x04MQTT\x85", Some(code::VERSION), "unacceptable protocol version of 133");
     check(b"\0\x01A", None, "expected connect packet with protocol name \"MQTT\", got \"A\"");
     check(b"\0\x04MQTT", None, "error reading protocol level: EOF");
     check(b"\0\x04MQTT\x06", Some(code::VERSION), "unacceptable protocol version of 6");
@@ -108,13 +109,12 @@ fn a_connect_is_refused_for_what_is_wrong_with_it() {
     check(0x40, b"", None, "password flag set but username flag is not");
     let no_id = "when client ID is empty, clean session flag must be set to 1";
     check(0, b"\0\0", Some(code::CLIENT_ID), no_id);
-    check(2, b"\0\x01.", Some(code::CLIENT_ID), "invalid character in client ID \".\"");
+    check(2, b"\0\x01\n", Some(code::CLIENT_ID), "invalid character in client ID \"\\n\"");
     check(2, b"\0\x01\0", Some(code::CLIENT_ID), "invalid null character in client ID \"\\x00\"");
     check(2, b"\0\x01\xff", Some(code::CLIENT_ID), "invalid utf8 for client ID \"\\xff\"");
     check(6, b"\0\x01a\0\0", None, "empty Will topic not allowed");
     check(6, b"\0\x01a\0\x01#\0\0", None, "wildcards not allowed in publish's topic: \"#\"");
     check(6, b"\0\x01a\0\x01b", None, "error reading Will message: unexpected EOF");
-    check(0x82, b"\0\x01a\0\0", Some(code::CREDENTIALS), "empty user name not allowed");
     check(0xc2, b"\0\x01a\0\x01b", None, "error reading password: unexpected EOF");
 }
 

@@ -7,6 +7,7 @@ use crate::kit::Server;
 crate::cases! {
     "server/mqtt_test.go",
     wire connects_that_are_wrong => ["TestMQTTParseConnect", "TestMQTTConnectFailsOnParse"],
+    better what_mosquitto_admits_connects => "mqtt-connects",
     wire subscribes_that_are_wrong => ["TestMQTTParseSub", "TestMQTTParseUnsub"],
     wire publishes_that_are_wrong => ["TestMQTTParsePub", "TestMQTTPublishTopicErrors"],
     wire confirmations_that_are_wrong => ["TestMQTTParsePIMsg"],
@@ -54,7 +55,6 @@ async fn connects_that_are_wrong(cx: Cx) {
         "connack code|0x04",
         "close condition|bad protocol level",
         "error|expected connect packet with protocol name %q, got %q",
-        "error|older protocol %q not supported",
         "error|unacceptable protocol version of %v",
         "error|connect flags reserved bit not set to 0",
         "error|if Will flag is set to 0, Will QoS must be 0 too, got %v",
@@ -64,7 +64,6 @@ async fn connects_that_are_wrong(cx: Cx) {
         "error|when client ID is empty, clean session flag must be set to 1",
         "error|error reading %s: %v",
         "error|empty Will topic not allowed",
-        "error|empty user name not allowed",
         "error|invalid utf8 for %s %q",
         "error|invalid null character in %s %q",
         "error|invalid character in %s %q"
@@ -82,7 +81,6 @@ async fn connects_that_are_wrong(cx: Cx) {
             "expected connect packet with protocol name \"MQTT\", got \"BAD\"",
             None,
         ),
-        (connect(b"\0\x06MQIsdp"), "older protocol \"MQIsdp\" not supported", None),
         (connect(b"\0\x04MQTT"), "error reading protocol level: EOF", None),
         (connect(b"\0\x04MQTT\x0a"), "unacceptable protocol version of 10", Some(1)),
         (connect(b"\0\x04MQTT\x04"), "error reading flags: EOF", None),
@@ -100,14 +98,13 @@ async fn connects_that_are_wrong(cx: Cx) {
         ),
         (flags(0, b"\0\x01\xf1"), "invalid utf8 for client ID \"\\xf1\"", Some(2)),
         (flags(0, b"\0\x03a\0b"), "invalid null character in client ID \"a\\x00b\"", Some(2)),
-        (flags(0, b"\0\x01."), "invalid character in client ID \".\"", Some(2)),
+        (flags(0, b"\0\x01\t"), "invalid character in client ID \"\\t\"", Some(2)),
         (flags(6, b"\0\0"), "error reading Will topic: unexpected EOF", None),
         (flags(6, b"\0\0\0\0"), "empty Will topic not allowed", None),
         (flags(6, b"\0\0\0\x01\xf1"), "invalid utf8 for Will topic \"\\xf1\"", None),
         (flags(6, b"\0\0\0\x01#"), "wildcards not allowed in publish's topic: \"#\"", None),
         (flags(6, b"\0\0\0\x01a\0\x03"), "error reading Will message: unexpected EOF", None),
         (flags(0x82, b"\0\0"), "error reading user name: unexpected EOF", None),
-        (flags(0x82, b"\0\0\0\0"), "empty user name not allowed", Some(4)),
         (flags(0x82, b"\0\0\0\x01\xf1"), "invalid utf8 for user name \"\\xf1\"", Some(4)),
         (
             flags(0x82, b"\0\0\0\x03a\0b"),
@@ -119,6 +116,32 @@ async fn connects_that_are_wrong(cx: Cx) {
     let packets: Vec<(&[u8], &str, Option<u8>)> =
         packets.iter().map(|(bytes, problem, code)| (&bytes[..], *problem, *code)).collect();
     refused(&server, false, &packets).await;
+}
+
+async fn what_mosquitto_admits_connects(cx: Cx) {
+    crate::exercises!(
+        "mqtt_surface",
+        "error|older protocol %q not supported",
+        "error|empty user name not allowed"
+    );
+    let server = broker(&cx, "").await;
+    let packets: [(&[u8], &str, Option<u8>); 5] = [
+        (b"\0\x06MQIsdp\x03\x02\0\0\0\x01a", "older protocol \"MQIsdp\" not supported", None),
+        (b"\0\x04MQTT\x84\x02\0\0\0\x01b", "unacceptable protocol version of 132", Some(1)),
+        (b"\0\x04MQTT\x04\x02\0\0\0\x03c.d", "invalid character in client ID", Some(2)),
+        (b"\0\x04MQTT\x04\x02\0\0\0\x03e f", "invalid character in client ID", Some(2)),
+        (b"\0\x04MQTT\x04\x82\0\0\0\x01g\0\0", "empty user name not allowed", Some(4)),
+    ];
+    for (body, problem, code) in packets {
+        let connect = packet(0x10, body);
+        if cx.on_upstream() {
+            refused(&server, false, &[(&connect, problem, code)]).await;
+        } else {
+            let mut client = Client::tcp(address(&server).await).await;
+            client.send(&connect).await;
+            assert_eq!(client.expect(0x20).await, [0, 0], "{problem}");
+        }
+    }
 }
 
 async fn subscribes_that_are_wrong(cx: Cx) {
