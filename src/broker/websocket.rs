@@ -8,6 +8,7 @@ use crate::base::limits::MAX_PAYLOAD;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
 use crate::tls::session::TlsSession;
+use crate::wire::mqtt::packet::Boundaries;
 use crate::wire::websocket::{
     Answers, Deflater, Ended, Framing, Opcode, Received, Receiver, close_payload, control,
 };
@@ -124,6 +125,8 @@ struct Writing {
     framing: Framing,
     /// Generates frame masks, which must be unpredictable.
     masks: Rng,
+    /// Set if each MQTT packet gets a frame of its own.
+    packets: Option<Boundaries>,
     pongs: Vec<u8>,
     /// The payload of the frame that ends the connection.
     close: Option<Vec<u8>>,
@@ -142,6 +145,7 @@ impl WebsocketSession {
         let writing = Writing {
             framing,
             masks,
+            packets: None,
             pongs: Vec::new(),
             close: None,
             outgoing: Vec::new(),
@@ -155,9 +159,13 @@ impl WebsocketSession {
         }
     }
 
-    /// Makes a text frame end the connection, as MQTT demands.
-    pub fn refuse_text(&self) {
+    /// Makes a text frame end the connection, as MQTT demands. Each packet gets a frame of its own,
+    /// since Paho's C library reads only the first one. That library never asks for compression, which
+    /// works better on many packets.
+    pub fn carry_mqtt(&self) {
         self.reading.lock().receiver.refuse_text();
+        let mut writing = self.writing.lock();
+        writing.packets = (!writing.framing.compressed).then(Boundaries::default);
     }
 
     /// Whether messages are compressed.
@@ -337,11 +345,21 @@ impl Writing {
     ) -> io::Result<usize> {
         OUT.with_borrow_mut(|out| {
             out.clear();
-            let Self { framing, masks, pongs, .. } = self;
+            let Self { framing, masks, packets, pongs, .. } = self;
             framing.controls(&std::mem::take(pongs), masks, out);
             let taken = slice(parts, skip, WRITE_STEP);
             DEFLATER.with_borrow_mut(|deflater| {
-                framing.encode(taken.iter().copied(), deflater, masks, out);
+                let mut frame = smallvec::SmallVec::<[&[u8]; 8]>::new();
+                for mut part in taken.iter().copied() {
+                    while let Some(end) = packets.as_mut().and_then(|packets| packets.next(part)) {
+                        frame.push(&part[..end]);
+                        framing.encode(frame.iter().copied(), deflater, masks, out);
+                        frame.clear();
+                        part = &part[end..];
+                    }
+                    frame.push(part);
+                }
+                framing.encode(frame.iter().copied(), deflater, masks, out);
             });
             let (sent, _) = carrier.write(out)?;
             self.outgoing.extend_from_slice(&out[sent..]);

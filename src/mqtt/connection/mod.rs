@@ -149,7 +149,7 @@ pub async fn serve_upgraded(
 ) {
     let receiver = Receiver::new(ctx.registry.next_cid(), stream, &ctx.hub);
     let endpoint = &receiver.endpoint;
-    upgraded.session.refuse_text();
+    upgraded.session.carry_mqtt();
     endpoint.out.set_websocket(endpoint, upgraded.session, upgraded.tls);
     let client = Client::new(ctx, endpoint.clone(), peer, ConnectionType::MqttWs);
     client.set_forwarded_for(upgraded.forwarded_for);

@@ -124,6 +124,39 @@ fn check_length(version: Version, kind: u8, len: usize) -> Result<(), Malformed>
     if len == expected { Ok(()) } else { Err(Malformed::RemainingLength { len, kind }) }
 }
 
+/// Finds where the packets of a valid output end, whose bytes come in pieces of any size.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Boundaries {
+    /// The fixed header so far.
+    head: [u8; 5],
+    head_len: usize,
+    /// The bytes of the packet that are still to come, once the header is complete.
+    left: Option<usize>,
+}
+
+impl Boundaries {
+    /// Takes `bytes` up to the end of the current packet, and returns their number. `None` if it goes
+    /// on after them.
+    pub fn next(&mut self, bytes: &[u8]) -> Option<usize> {
+        let mut at = 0;
+        let left = loop {
+            if let Some(left) = self.left {
+                break left;
+            }
+            self.head[self.head_len] = *bytes.get(at)?;
+            (self.head_len, at) = (self.head_len + 1, at + 1);
+            let length = length(&self.head[1..self.head_len]);
+            self.left = length.map_or(Some(0), |known| known.map(|(len, _)| len));
+        };
+        if left > bytes.len() - at {
+            self.left = Some(left - (bytes.len() - at));
+            return None;
+        }
+        *self = Self::default();
+        Some(at + left)
+    }
+}
+
 /// The greatest length that a packet can declare.
 pub const LENGTH_MAX: usize = (1 << 28) - 1;
 

@@ -237,6 +237,23 @@ proptest! {
     }
 
     #[test]
+    fn the_ends_of_packets_are_found_in_pieces_of_any_size(
+        lens in prop::collection::vec(prop_oneof![0..3_usize, 126..130_usize, 16_382..16_386_usize], 1..6),
+        size in 1..40_usize,
+    ) {
+        let packets: Vec<_> = lens.iter().map(|len| super::packet::frame(0x30, &vec![0xff; *len])).collect();
+        let (mut boundaries, mut found, mut len) = (super::packet::Boundaries::default(), Vec::new(), 0);
+        for mut piece in packets.concat().chunks(size) {
+            while let Some(end) = boundaries.next(piece) {
+                found.push(std::mem::take(&mut len) + end);
+                piece = &piece[end..];
+            }
+            len += piece.len();
+        }
+        prop_assert_eq!(found, Vec::from_iter(packets.iter().map(Vec::len)));
+    }
+
+    #[test]
     fn subscriptions_are_read_as_they_were_written(
         (identifier, id) in (1..=u16::MAX, 0..1_u32 << 28),
         entries in prop::collection::vec((name(), 0..3_u8, any::<bool>()), 1..5),

@@ -33,7 +33,7 @@ impl Socket {
     }
 
     /// The contents of the short frames that come before the closing one. All must be binary.
-    fn rest(mut self) -> Vec<u8> {
+    fn rest(mut self) -> Vec<Vec<u8>> {
         let (mut all, mut head) = (Vec::new(), [0; 2]);
         loop {
             self.0.read_exact(&mut head).unwrap();
@@ -41,7 +41,9 @@ impl Socket {
                 return all;
             }
             assert!(head[0] == BINARY && head[1] < 126, "{head:x?}");
-            self.0.by_ref().take(head[1].into()).read_to_end(&mut all).unwrap();
+            let mut frame = vec![0; head[1].into()];
+            self.0.read_exact(&mut frame).unwrap();
+            all.push(frame);
         }
     }
 }
@@ -53,21 +55,21 @@ fn packets_travel_in_binary_frames_of_any_size() {
     let broker = Broker::with("", &config);
     let (hello, bye) = (connect(CLEAN, &[], &[text("a")]), packet(0xe0, b""));
     let message = Message::new("t", "on", 0).encode(true);
-    let bytes = [&hello, &subscribe(1, &[("t", 0)]), &message, PINGREQ, &bye].concat();
+    let bytes = [&hello, &subscribe(1, &[("t", 0)]), &message, &message, PINGREQ, &bye].concat();
     let over_tcp = answers(&broker, &bytes);
-    assert_eq!(Vec::from_iter(over_tcp.iter().map(|one| one.0)), [0x20, 0x90, 0x30, 0xd0]);
+    assert_eq!(Vec::from_iter(over_tcp.iter().map(|one| one.0)), [0x20, 0x90, 0x30, 0x30, 0xd0]);
     let over_tcp: Vec<Vec<u8>> =
         over_tcp.iter().map(|(first, body)| packet(*first, body)).collect();
     for size in [1, 7, bytes.len()] {
         let mut socket = Socket::open(port);
         bytes.chunks(size).for_each(|part| socket.send(BINARY, part));
-        assert_eq!(socket.rest(), over_tcp.concat());
+        assert_eq!(socket.rest(), over_tcp, "each packet has a frame");
     }
 
     let mut socket = Socket::open(port);
     socket.send(BINARY, &hello);
     socket.send(TEXT, &[PINGREQ, &bye].concat());
-    let all = socket.rest();
+    let all = socket.rest().concat();
     let disconnect = all.strip_prefix(&over_tcp[0][..]).unwrap();
     assert_eq!([disconnect[0], disconnect[2]], [0xe0, 0x82]);
 }
