@@ -589,7 +589,7 @@ fn deliverable(
     let flags = endpoint.flags();
     let echo = endpoint.id != publisher || flags & flag::NO_ECHO == 0;
     let permitted =
-        || flags & flag::DENY_FILTER == 0 || !endpoint.delivery_denied(subject, sub.queue());
+        || flags & flag::DENY_FILTER == 0 || !endpoint.delivery_denied(subject, sub.listed_queue());
     echo && flags & flag::UNWRITABLE == 0
         && endpoint.closing().is_none()
         && !sub.is_closed()

@@ -572,7 +572,7 @@ impl<'a> Delivery<'a> {
             return true;
         }
         let subject = deliver_as.unwrap_or_else(|| self.source.subject(message));
-        !self.endpoint.delivery_denied(subject, sub.queue())
+        !self.endpoint.delivery_denied(subject, sub.listed_queue())
     }
 
     /// Does what reply tracking and protocol tracing need after a delivery.

@@ -10,6 +10,16 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 /// subscription and its reference counts then take 112 bytes.
 const INLINE_TEXT: usize = 40;
 
+/// In the id of a subscription, precedes the name by which permissions know its queue group, if that
+/// is not the group's own. The id that a NATS client chooses has no white space.
+pub const LISTED_AS: char = '\t';
+
+/// The name by which permissions know the `queue` of the subscription `sid`.
+pub fn listed_queue<'a>(queue: &'a [u8], sid: &'a [u8]) -> &'a [u8] {
+    let at = if queue.is_empty() { None } else { memchr::memchr(LISTED_AS as u8, sid) };
+    at.map_or(queue, |at| &sid[at + 1..])
+}
+
 /// A subscription of an endpoint to a subject, alone or in a queue group.
 ///
 /// It is small, because a busy server holds millions, and mostly a single allocation: each pointer
@@ -93,6 +103,11 @@ impl Subscription {
     #[inline]
     pub fn queue(&self) -> &[u8] {
         &self.text[self.subject_len as usize..][..self.queue_len as usize]
+    }
+
+    /// See [`listed_queue`].
+    pub fn listed_queue(&self) -> &[u8] {
+        listed_queue(self.queue(), self.sid())
     }
 
     /// The subscription id that the client chose.

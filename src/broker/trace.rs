@@ -461,7 +461,7 @@ fn problem(
     let flags = to.flags();
     if to.id == by.endpoint.id && flags & flag::NO_ECHO != 0 {
         NO_ECHO
-    } else if flags & flag::DENY_FILTER != 0 && to.delivery_denied(subject, sub.queue()) {
+    } else if flags & flag::DENY_FILTER != 0 && to.delivery_denied(subject, sub.listed_queue()) {
         SUBSCRIPTION_DENIED
     } else if sub.is_closed() {
         SUBSCRIPTION_CLOSED

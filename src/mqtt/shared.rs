@@ -135,6 +135,8 @@ pub(super) struct Pulls(SortedMap<Arc<str>, Pull>);
 #[derive(Debug)]
 struct Pull {
     config: Box<ConsumerConfig>,
+    /// The name of the shared subscription.
+    share: Box<str>,
     inbox: String,
     /// Messages that the request may still bring; 0 if there is no request.
     left: usize,
@@ -144,9 +146,10 @@ struct Pull {
 
 impl Pulls {
     /// Starts pulling from a consumer to `inbox`.
-    pub(super) fn start(&mut self, config: ConsumerConfig, inbox: String) {
+    pub(super) fn start(&mut self, config: ConsumerConfig, share: Box<str>, inbox: String) {
         let name = config.durable_name.as_str().into();
-        self.0.insert(name, Pull { config: Box::new(config), inbox, left: 0, until: Mono(0) });
+        self.0
+            .insert(name, Pull { config: Box::new(config), share, inbox, left: 0, until: Mono(0) });
     }
 
     /// Stops pulling from a consumer, and returns the inbox.
@@ -156,6 +159,11 @@ impl Pulls {
 
     pub(super) fn inbox(&self, consumer: &str) -> Option<&str> {
         self.0.get(consumer).map(|pull| pull.inbox.as_str())
+    }
+
+    /// The name by which permissions know the group of a consumer.
+    pub(super) fn share_name(&self, consumer: &str) -> &str {
+        self.0.get(consumer).map_or("", |pull| &pull.share)
     }
 
     pub(super) fn has(&self, consumer: &str) -> bool {

@@ -4,6 +4,7 @@ use super::client::{Hello, Mqtt};
 use super::{Broker, USERS};
 use nats_testkit::mqtt::packets::*;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 fn member(broker: &Broker, hello: Hello, filter: &str, qos: u8) -> Mqtt {
     let mut member = hello.connect(broker);
@@ -104,4 +105,53 @@ fn a_member_without_a_record_keeps_no_consumer() {
         broker.await_state("$MQTT_msgs", "consumer_count", 0);
     }
     broker.await_state("$MQTT_sess", "messages", 0);
+}
+
+#[test]
+fn plain_shared_and_retained_subscriptions_get_the_same_topics() {
+    let broker = Broker::start();
+    let topics = ["d", "d/7", "d/7/t", "d//t", "e/7", "$d/7"];
+    for (filter, expected) in
+        [("d/+/#", &topics[1..4]), ("+/#", &topics[..5]), ("+/7/#", &["d/7", "d/7/t", "e/7"])]
+    {
+        let shared = format!("$share/g/{filter}");
+        let mut readers = [filter, &shared].map(|it| member(&broker, Hello::new(""), it, 1));
+        readers[0].drain();
+        let mut writer = broker.device("writer");
+        for topic in topics {
+            writer.post(&Message::new(topic, "on", 1).retained());
+        }
+        let mut later = member(&broker, Hello::new(""), filter, 1);
+        for reader in readers.iter_mut().chain([&mut later]) {
+            let got = BTreeSet::from_iter(expected.iter().map(|_| reader.take().topic));
+            assert_eq!(got, expected.iter().map(|it| it.to_string()).collect(), "{filter}");
+            reader.is_quiet();
+        }
+    }
+}
+
+#[test]
+fn permissions_take_the_name_of_a_share_for_its_queue_group() {
+    let broker = Broker::with(
+        "",
+        "authorization { users: [{user: all, password: all}, {user: some, password: some, permissions: {
+            subscribe: { allow: ['jobs.* workers', 'news.*'], deny: ['news.* spies', 'jobs.secret workers'] }
+        }}] }",
+    );
+    let mut worker = Hello::new("worker").user("some", "some").connect(&broker);
+    for (filter, code) in [
+        ("jobs/+", 0x87),
+        ("$share/others/jobs/+", 0x87),
+        ("$share/spies/news/+", 0x87),
+        ("$share/readers/news/+", 1),
+        ("$share/workers/jobs/+", 1),
+    ] {
+        assert_eq!(worker.subscribe(filter, 1), code, "{filter}");
+    }
+    let mut writer = broker.device("writer");
+    for qos in [0, 1] {
+        writer.publish("jobs/secret", "", qos);
+        writer.publish("jobs/open", "", qos);
+        assert_eq!(worker.take().topic, "jobs/open");
+    }
 }

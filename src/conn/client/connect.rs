@@ -415,7 +415,7 @@ impl Session {
     fn drop_forbidden_subs(&self, permissions: &Checker) {
         let client = &self.who.client;
         for sub in self.who.endpoint.subs() {
-            let queue = (!sub.queue().is_empty()).then_some(sub.queue());
+            let queue = (!sub.queue().is_empty()).then_some(sub.listed_queue());
             if self.who.client.may_subscribe(permissions, sub.subject(), queue) {
                 continue;
             }

@@ -6,6 +6,7 @@ use crate::base::text::quote;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::no_responders;
+use crate::broker::sub::listed_queue;
 use crate::broker::{Batch, CloseReason, Matched, Post, Publication, Subscription};
 use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
 use crate::conn::targets::Sent;
@@ -359,8 +360,9 @@ impl Caller {
         if self.endpoint.sub(self.hub.seed, sid).is_some() {
             return true;
         }
-        if let Err(problem) = self.may_subscribe(state, subject, queue) {
-            let (_, log) = problem.texts(subject, queue, sid);
+        let listed = listed_queue(queue, sid);
+        if let Err(problem) = self.may_subscribe(state, subject, listed) {
+            let (_, log) = problem.texts(subject, listed, sid);
             self.client.log_error(&log);
             return false;
         }

@@ -8,6 +8,7 @@ use super::Connection;
 use crate::base::Mono;
 use crate::base::limits::MQTT_CONSUMERS_MAX;
 use crate::broker::Posts;
+use crate::broker::sub::listed_queue;
 use crate::model::ConsumerConfig;
 use crate::mqtt::api::{Api, ApiError, kind};
 use crate::mqtt::consumers::Durable;
@@ -92,6 +93,7 @@ impl Connection {
                 return Ok(());
             }
         }
+        let group = group.map(|group| listed_queue(group, sid.as_bytes()));
         let is_denied =
             who.client.permissions().is_some_and(|user| !user.can_subscribe(subject, group));
         Err(if is_denied { Reason::NOT_AUTHORIZED } else { Reason::QUOTA })
@@ -276,7 +278,8 @@ impl Connection {
         let inbox = known.clone().unwrap_or_else(|| format!("{DELIVER}{}", sessions.api.unique()));
         self.receive(link, &inbox, &filter.pattern, terms, Way::Shared(group.into()))?;
         if known.is_none() {
-            self.client.deliver_now(|delivery| delivery.pulls.start(config, inbox));
+            let share = filter.share.clone().unwrap_or_default();
+            self.client.deliver_now(|delivery| delivery.pulls.start(config, share, inbox));
             sessions.tend_after(session, shared::CHECK_INTERVAL);
         }
         Ok(())

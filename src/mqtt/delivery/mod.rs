@@ -159,7 +159,8 @@ impl Delivery<'_> {
         if consumed || by_consumer || is_own || is_hidden(route, arrival.subject) {
             return None;
         }
-        if endpoint.skips_messages() || self.is_denied(arrival.subject, arrival.sub.queue()) {
+        if endpoint.skips_messages() || self.is_denied(arrival.subject, arrival.sub.listed_queue())
+        {
             return None;
         }
         let topic = topics.of(arrival.subject)?;
@@ -221,11 +222,11 @@ impl Delivery<'_> {
         let subject = arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?;
         let published = published_qos(arrival.headers).filter(|qos| *qos > 0)?;
         // The client's permissions were checked for the pattern, and the consumer may be another's.
-        let is_above = is_shared && topic::level_above(&route.pattern) == Some(subject);
-        if !is_above && !subject::matches(subject, &route.pattern) {
+        if !topic::covers(&route.pattern, subject) {
             return None;
         }
-        let is_denied = self.is_denied(subject, if is_shared { consumer.as_bytes() } else { b"" });
+        let share = if is_shared { self.pulls.share_name(consumer) } else { "" };
+        let is_denied = self.is_denied(subject, share.as_bytes());
         if is_denied && is_shared {
             // Without an ack, the message goes to another member after `ack_wait`.
             return None;

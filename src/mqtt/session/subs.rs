@@ -3,6 +3,7 @@
 use crate::base::json::is_zero;
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
 use crate::base::small_map::SmallMap;
+use crate::broker::sub::LISTED_AS;
 use crate::mqtt::consumers::LEVEL_ABOVE;
 use crate::mqtt::shared::GROUP;
 use crate::wire::mqtt::topic::{self, Pattern};
@@ -37,7 +38,9 @@ impl Filter {
     /// Without a share, the ids are upstream's.
     pub(crate) fn parts(&self) -> Vec<(&str, String)> {
         let subject = &*self.pattern;
-        let group = self.group().map(|group| format!(" {group}")).unwrap_or_default();
+        let share = self.group().zip(self.share.as_ref());
+        let group =
+            share.map(|(group, name)| format!(" {group}{LISTED_AS}{name}")).unwrap_or_default();
         let mut parts = vec![(subject, format!("{subject}{group}"))];
         if let Some(above) = topic::level_above(subject.as_bytes()) {
             let above = &subject[..above.len()];

@@ -254,6 +254,34 @@ proptest! {
     }
 
     #[test]
+    fn filters_match_topics_by_the_rule_of_the_standard(
+        mut filter in prop::collection::vec(prop::sample::select(&["a", "$a", "", "a.b", "*", ">", "+", "+"][..]), 0..4),
+        ends_open in any::<bool>(),
+    ) {
+        fn matches(filter: &[&str], topic: &[&str]) -> bool {
+            match (filter, topic) {
+                (["#"], _) | ([], []) => true,
+                ([level, filter @ ..], [own, topic @ ..]) => (*level == "+" || level == own) && matches(filter, topic),
+                _ => false,
+            }
+        }
+        filter.extend(ends_open.then_some("#"));
+        let Ok(pattern) = super::topic::to_pattern(&filter.join("/")) else { return Ok(()) };
+        let mut topics = vec![vec![]];
+        while let Some(levels) = topics.pop() {
+            if levels.len() < 4 {
+                topics.extend(["a", "$a", "", "a.b", "*", ">"].map(|next| [&levels[..], &[next]].concat()));
+            }
+            let name = levels.join("/");
+            let Ok(subject) = super::topic::to_subject(name.as_bytes()) else { continue };
+            let is_hidden = name.starts_with('$') && matches!(filter[0], "+" | "#");
+            let pattern = pattern.as_bytes();
+            let is_got = super::topic::covers(pattern, &subject) && !super::topic::is_hidden(pattern, &subject);
+            prop_assert_eq!(is_got, matches(&filter, &levels) && !is_hidden, "{:?} {}", filter, name);
+        }
+    }
+
+    #[test]
     fn subscriptions_are_read_as_they_were_written(
         (identifier, id) in (1..=u16::MAX, 0..1_u32 << 28),
         entries in prop::collection::vec((name(), 0..3_u8, any::<bool>()), 1..5),

@@ -260,6 +260,12 @@ pub fn begins_with_wildcard(pattern: &[u8]) -> bool {
     matches!(pattern, [b'>' | b'*'] | [b'*', b'.', ..])
 }
 
+/// Whether the filter with this `pattern` has `subject` among its topics, [hidden](is_hidden) ones
+/// included. Subscriptions, consumers and searches get the same ones, by `pattern` and its [`level_above`].
+pub fn covers(pattern: &[u8], subject: &[u8]) -> bool {
+    [pattern].into_iter().chain(level_above(pattern)).any(|it| subject::matches(subject, it))
+}
+
 /// For a subscription to `a.>`, the subject `a`: in MQTT, `a/#` also matches its parent level.
 pub fn level_above(pattern: &[u8]) -> Option<&[u8]> {
     pattern.strip_suffix(b".>").filter(|above| !above.is_empty())
