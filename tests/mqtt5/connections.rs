@@ -147,3 +147,21 @@ fn a_client_whose_consumers_ended_with_jetstream_is_made_to_subscribe_again() {
     broker.device("writer").publish("a", "again", 1);
     assert_eq!(device.take().payload, "again");
 }
+
+#[test]
+fn the_announced_packet_size_is_legal_and_true_to_the_byte() {
+    let huge = Broker::with("", "max_payload: 256MB, max_pending: 512MB");
+    assert!(huge.device("").granted.contains(&long(PACKET_MAX, 268_435_455)));
+    let broker = Broker::with("", "max_payload: 1000");
+    for qos in 0..3 {
+        let (mut reader, mut writer) = (broker.device(""), broker.device(""));
+        reader.subscribe("a", qos);
+        let message =
+            |len| Message::new("a", &"x".repeat(len), qos).with(&[user("k", &"v".repeat(300))]);
+        let room = 1000 - message(0).encode(true).len();
+        assert_eq!(writer.post(&message(room)), 0);
+        assert_eq!(reader.take().payload.len(), room);
+        writer.send(&message(room + 1).encode(true));
+        assert_eq!(writer.dismissal(), 0x95);
+    }
+}

@@ -16,6 +16,7 @@ use crate::mqtt::session::{Live, NEVER, Session, Unusable};
 use crate::mqtt::{max_ack_pending, wall_ms, will};
 use crate::wire::connect::Connect as Options;
 use crate::wire::mqtt::answer::{code, connack, connack5};
+use crate::wire::mqtt::packet::LENGTH_MAX;
 use crate::wire::mqtt::{Connect, Property, Reason, Refused, Version};
 use std::pin::pin;
 use std::sync::Arc;
@@ -97,6 +98,9 @@ impl Connection {
         let login = if is_anonymous { self.mqtt.anonymous.get_or_init(own).clone() } else { own() };
         // Logins of all accounts share their threads, so this must not wait for one's allowance.
         self.inner.identify_by(login).await?;
+        if let Some(will) = connect.will.as_ref().filter(|_| self.version == Version::V5) {
+            self.check_payload(will.size(), 0)?;
+        }
         self.allowance().admit(pin!(self.enter(connect, &granted, &options.mqtt))).await
     }
 
@@ -320,8 +324,7 @@ impl Connection {
             Some(Property::ReceiveMaximum(MQTT_RECEIVE_MAX)),
             Some(Property::TopicAliasMaximum(MQTT_ALIASES_MAX)),
             self.max_payload()
-                .and_then(|max| u32::try_from(max.max(1)).ok())
-                .map(Property::MaximumPacketSize),
+                .map(|max| Property::MaximumPacketSize(max.clamp(1, LENGTH_MAX) as u32)),
             self.refuses_qos2.then_some(Property::MaximumQos(1)),
             granted.has_assigned_id.then_some(Property::AssignedClientId(&connect.client_id)),
             granted.keep_alive_s.map(Property::ServerKeepAlive),

@@ -617,7 +617,14 @@ impl Connection {
         }
     }
 
-    /// The largest payload that the client may publish, with headers.
+    /// Refuses a message that is too large. In MQTT 5 its `own` bytes count, without the server's
+    /// `headers`: the CONNACK has promised to take any packet up to the limit.
+    pub(super) fn check_payload(&self, own: usize, headers: usize) -> Result<(), Ended> {
+        let size = if self.version == Version::V5 { own } else { own + headers };
+        self.max_payload().filter(|max| size > *max).map_or(Ok(()), |max| Err(too_large(size, max)))
+    }
+
+    /// The largest payload that the client may publish.
     pub(super) fn max_payload(&self) -> Option<usize> {
         self.inner.state.limits.max_payload
     }

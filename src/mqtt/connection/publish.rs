@@ -4,7 +4,7 @@
 //! also stored, for the consumers of QoS 1 and 2 subscriptions.
 
 use super::Connection;
-use super::ended::{Ended, too_large};
+use super::ended::Ended;
 use crate::base::Mono;
 use crate::base::limits::MQTT_ALIASES_MAX;
 use crate::base::text::quote;
@@ -35,6 +35,11 @@ pub(crate) struct Message<'a> {
 }
 
 impl Message<'_> {
+    /// The bytes of its payload and properties.
+    pub(crate) fn size(&self) -> usize {
+        self.payload.len() + self.extras.properties().bytes().len()
+    }
+
     /// The headers of the server, which all its copies have.
     #[inline]
     pub(crate) fn headers(&self) -> Cow<'static, [u8]> {
@@ -142,9 +147,7 @@ impl Connection {
         let headers = message.headers();
         let live = message.live_headers(&headers, max);
         let size = live.len() + payload.len();
-        if let Some(max) = max.filter(|max| size > *max) {
-            return Err(too_large(size, max));
-        }
+        self.check_payload(message.size(), live.len())?;
         let reply = if message.extras.is_empty() || cause == Cause::Will {
             None
         } else {

@@ -5,7 +5,7 @@
 //! messages, waits until those are stored, removes the unreleased copies, and sends the PUBCOMPs.
 
 use super::Connection;
-use super::ended::{Ended, too_large};
+use super::ended::Ended;
 use super::publish::{Cause, Message, Outlet};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
@@ -60,7 +60,7 @@ impl Held {
 }
 
 fn size(message: &Message<'_>) -> usize {
-    message.subject.len() + message.payload.len() + message.extras.properties().bytes().len()
+    message.subject.len() + message.size()
 }
 
 impl Unreleased {
@@ -116,10 +116,7 @@ impl Connection {
         let (identifier, mut headers) =
             (packet.identifier, unreleased(packet.flags(), message.subject));
         message.extras.write(&mut headers);
-        let stored_size = headers.len() + message.payload.len();
-        if let Some(max) = self.max_payload().filter(|max| stored_size > *max) {
-            return Err(too_large(stored_size, max));
-        }
+        self.check_payload(message.size(), headers.len())?;
         // The PUBREL decides. A message that it is certain to refuse gets no room in the stream.
         let scope = self.inner.who.publisher(now).scope;
         let allows =

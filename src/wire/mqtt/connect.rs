@@ -221,6 +221,11 @@ impl Connect {
 }
 
 impl Will {
+    /// The bytes that count against a limit of payloads.
+    pub fn size(&self) -> usize {
+        self.payload.len() + self.properties.len()
+    }
+
     fn read(
         version: Version,
         fields: &mut Fields<'_>,
