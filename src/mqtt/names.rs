@@ -3,6 +3,7 @@
 
 use crate::base::limits::{MQTT_ACK_MAX, MQTT_NAME_MAX};
 use crate::model::short_hash;
+use crate::operator::Issued;
 use crate::wire::mqtt::Qos;
 use crate::wire::{headers, subject};
 use smallvec::SmallVec;
@@ -123,16 +124,22 @@ pub(super) struct WillHeaders<'a> {
     pub(super) retain: bool,
     /// The configured user who left it; empty for other logins.
     pub(super) user: &'a str,
+    /// The JWT of the user who left it.
+    pub(super) issued: Option<Issued>,
 }
 
 impl<'a> WillHeaders<'a> {
     const QOS: &'static [u8] = b"Nmqtt-Will";
     const USER: &'static [u8] = b"Nmqtt-User";
+    const ISSUED: &'static [u8] = b"Nmqtt-Issued";
 
     pub(super) fn block(&self) -> Vec<u8> {
         let mut block = Vec::new();
         headers::append(&mut block, Self::QOS, &[b'0' + self.qos]);
         headers::append(&mut block, Self::USER, self.user.as_bytes());
+        if let Some(Issued { user, signer, at }) = &self.issued {
+            headers::append(&mut block, Self::ISSUED, format!("{user} {signer} {at}").as_bytes());
+        }
         if self.retain {
             mark_retained(&mut block);
         }
@@ -142,7 +149,12 @@ impl<'a> WillHeaders<'a> {
     pub(super) fn read(block: &'a [u8]) -> Option<Self> {
         let [digit @ b'0'..=b'2'] = headers::value(block, Self::QOS)? else { return None };
         let user = std::str::from_utf8(headers::value(block, Self::USER)?).ok()?;
-        Some(Self { qos: digit - b'0', retain: was_retained(block), user })
+        let issued = headers::value(block, Self::ISSUED).and_then(|value| {
+            let mut words = std::str::from_utf8(value).ok()?.split(' ');
+            let (user, signer) = (words.next()?.to_owned(), words.next()?.to_owned());
+            Some(Issued { user, signer, at: words.next()?.parse().ok()? })
+        });
+        Some(Self { qos: digit - b'0', retain: was_retained(block), user, issued })
     }
 }
 

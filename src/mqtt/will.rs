@@ -51,7 +51,8 @@ impl Connection {
     pub(super) fn may_leave(&self, will: &Will) -> bool {
         let Ok(subject) = topic::to_subject(&will.topic) else { return false };
         let scope = self.inner.who.publisher(self.inner.who.hub.env.clock().now()).scope;
-        !Self::any_destination(&scope, &subject, |to| !Self::may_publish(&scope, to))
+        self.check_payload(will.size(), 0).is_ok()
+            && !Self::any_destination(&scope, &subject, |to| !Self::may_publish(&scope, to))
     }
 
     /// Stores the will, if the client may publish it.
@@ -79,7 +80,8 @@ impl Connection {
             Who::User(name) if !client.is_by_callout() => name,
             _ => String::new(),
         };
-        let mut headers = WillHeaders { qos: will.qos, retain: will.retain, user: &user }.block();
+        let (qos, retain, issued) = (will.qos, will.retain, self.inner.issued());
+        let mut headers = WillHeaders { qos, retain, user: &user, issued }.block();
         write_properties(&mut headers, &will.properties);
         let slot = if will.retain && will.delay_s.min(expiry_s) == 0 {
             names::mark_origin(&mut headers, &session.hash);
@@ -133,6 +135,16 @@ pub(super) async fn end_stored(
     Ok(())
 }
 
+/// Whether the user who has left a will could publish to `subject` today.
+fn is_still_allowed(sessions: &Sessions, will: &WillHeaders<'_>, subject: &[u8]) -> bool {
+    if let Some((operator, issued)) = sessions.ctx.operator.as_ref().zip(will.issued.as_ref()) {
+        return operator.stands_by(&sessions.api.account.name, issued);
+    }
+    // Without authentication a client may name any user.
+    let users = &sessions.ctx.settings.load().mqtt.authenticator;
+    will.user.is_empty() || !users.required() || users.may_publish(will.user, subject)
+}
+
 /// Publishes a stored will, if it is valid. It fails before any live delivery if a stream is
 /// unavailable.
 async fn publish_stored(
@@ -143,21 +155,19 @@ async fn publish_stored(
     let (block, payload) = (&*stored.hdrs, &*stored.data);
     let (api, subject) = (&sessions.api, name.as_bytes());
     let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject));
-    let Some((topic, WillHeaders { qos, retain, user })) = topic.zip(WillHeaders::read(block))
-    else {
-        return Ok(());
-    };
-    let settings = sessions.ctx.settings.load_full();
-    // Without authentication a client may name any user.
-    let users = Some(&settings.mqtt.authenticator).filter(|users| users.required());
-    if !topic::to_subject(&topic).is_ok_and(|again| *again == *subject)
-        || !user.is_empty() && users.is_some_and(|users| !users.may_publish(user, subject))
-    {
-        return Ok(());
-    }
+    let Some((topic, will)) = topic.zip(WillHeaders::read(block)) else { return Ok(()) };
+    let WillHeaders { qos, retain, user, .. } = will;
     let properties = read_properties(block, Place::Will).unwrap_or_default();
     let extras = Extras::of_packet(Properties::written(&properties), || wall_ms(&api.hub));
     let message = Message { subject, qos, retain, payload, extras: &extras };
+    let max_payload = usize::try_from(sessions.ctx.settings.load().options.max_payload).ok();
+    let mut limits = max_payload.into_iter().chain(api.account.limits().payload);
+    if !topic::to_subject(&topic).is_ok_and(|again| *again == *subject)
+        || limits.any(|max| message.size() > max)
+        || !is_still_allowed(sessions, &will, subject)
+    {
+        return Ok(());
+    }
     let headers = message.headers();
     let retained = retain.then(|| Retained::of(&message, &api.server, user).headers(&topic));
     let copies = [(RETAINED.1, retained), (MESSAGES.1, (qos > 0).then(|| headers.to_vec()))];
@@ -179,7 +189,6 @@ async fn publish_stored(
     if retain && !is_still_stored(api, stored.seq).await {
         return Ok(());
     }
-    let max_payload = usize::try_from(settings.options.max_payload).ok();
     let (live, mut posts) = (message.live_headers(&headers, max_payload), Posts::default());
     let (account, to) = (&api.account, subject);
     posts.post_unmapped(&Post { account, to, subject, reply: b"", headers: &live, payload });

@@ -78,6 +78,25 @@ impl Member {
     }
 }
 
+/// What says whether a user would still be admitted, without the secret of its JWT.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Issued {
+    /// The user's public key.
+    pub user: String,
+    /// The key that has signed its JWT.
+    pub signer: String,
+    /// When it did, in Unix seconds.
+    pub at: i64,
+}
+
+impl Issued {
+    /// That of a user who has logged in.
+    pub fn of(member: &Member) -> Option<Self> {
+        let user = claims::decode::<User>(&member.jwt).ok()?;
+        Some(Self { user: user.subject, signer: user.issuer, at: user.issued_at })
+    }
+}
+
 /// What new claims of an account mean for a connected user.
 #[derive(Debug)]
 pub enum Standing {
@@ -279,6 +298,16 @@ impl Operator {
     pub fn is_outdated(&self, member: &Member) -> bool {
         let known = self.known(&member.account.claims.subject);
         known.is_none_or(|known| !Arc::ptr_eq(&known, &member.account))
+    }
+
+    /// Whether the account has not expired, and has withdrawn neither the user's JWT nor its signer.
+    pub fn stands_by(&self, account: &str, issued: &Issued) -> bool {
+        self.known(account).is_some_and(|known| {
+            let strict = self.trust.is_strict(&known.claims.issuer);
+            !self.has_expired(&known)
+                && known.claims.signing_key(&issued.signer, strict).is_some()
+                && !account::is_revoked(&known.claims.body.revocations, &issued.user, issued.at)
+        })
     }
 
     /// Revalidates a connected user against its account's latest claims.

@@ -24,7 +24,7 @@ pub mod resolver;
 mod sync;
 mod updates;
 
-pub use login::{Login, Member, Profile, Standing, Verdict};
+pub use login::{Issued, Login, Member, Profile, Standing, Verdict};
 
 use crate::auth::claims::account::Import;
 use crate::auth::claims::{self, Account, Claims, ClaimsError};

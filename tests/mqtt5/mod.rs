@@ -1,6 +1,7 @@
 //! MQTT 5, and what MQTT 3.1.1 shares with it, shown on server processes. Upstream has no MQTT 5,
 //! so these tests have no oracle.
 
+mod claims;
 mod client;
 mod clusters;
 mod connections;

@@ -5,10 +5,15 @@ use crate::auth::authenticator::{Attempt, Identity, Refusal, UserLimits, Who};
 use crate::broker::CloseReason;
 use crate::broker::endpoint::flag;
 use crate::conn::input::until_closed;
-use crate::operator::{Login, Member, Operator, Standing};
+use crate::operator::{Issued, Login, Member, Operator, Standing};
 use crate::wire::connect::Connect;
 
 impl Session {
+    /// How the client's JWT was issued, if it has one.
+    pub(crate) fn issued(&self) -> Option<Issued> {
+        Issued::of(self.member.as_ref()?)
+    }
+
     /// Authenticates the client by its JWT. On failure, the client has been sent the error or is
     /// closing.
     pub(super) async fn log_in(
