@@ -126,10 +126,13 @@ pub mod flag {
     pub const NO_RESPONDERS: u32 = 2048;
     /// The client has a rate limit.
     pub const THROTTLED: u32 = 4096;
-    /// Such a client has gone, and stays open until the messages that it sent have passed.
+    /// Such a client, or one with [`READS_TO_END`], has gone. It stays open until the messages that it
+    /// sent have passed.
     pub const UNWRITABLE: u32 = 8192;
     /// Messages wait for the endpoint's service.
     pub(crate) const PARKED: u32 = 16384;
+    /// The client may close without reading its answers, as MQTT's devices do.
+    pub const READS_TO_END: u32 = 32768;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
 }

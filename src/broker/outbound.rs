@@ -527,8 +527,9 @@ impl Outbound {
         if let Some(waiting) = waiting {
             waiting.notify_waiters();
         }
-        // The reader of a throttled client finds the same error, behind the messages that wait.
-        if reason == CloseReason::WriteError && endpoint.flags() & flag::THROTTLED != 0 {
+        // The reader of these finds the same error, behind the messages that wait.
+        let reads_on = endpoint.flags() & (flag::THROTTLED | flag::READS_TO_END) != 0;
+        if reason == CloseReason::WriteError && reads_on {
             endpoint.set_flag(flag::UNWRITABLE, true);
         } else {
             endpoint.close(reason);

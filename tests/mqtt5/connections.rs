@@ -165,3 +165,23 @@ fn the_announced_packet_size_is_legal_and_true_to_the_byte() {
         assert_eq!(writer.dismissal(), 0x95);
     }
 }
+
+#[test]
+fn what_a_device_sends_before_it_hangs_up_counts() {
+    let broker = Broker::start();
+    let mut watcher = broker.device("watcher");
+    watcher.subscribe("sensor/+", 0);
+    watcher.post(&Message::new("setting", "on", 1).retained());
+    let reading = Message::new("sensor/reading", "21.5", 0).encode(true);
+    let subscribe = packet(0x82, &[vec![0, 1, 0], text("setting"), vec![1]].concat());
+    for _ in 0..100 {
+        let mut sensor = Hello::new("").will(Message::new("sensor/will", "", 0)).connect(&broker);
+        // The answers meet a closed socket before the server reads on.
+        sensor.send(&subscribe.repeat(5));
+        sensor.send(&reading);
+        sensor.send(&packet(0xe0, b""));
+        drop(sensor);
+        assert_eq!(watcher.take().topic, "sensor/reading");
+    }
+    watcher.is_quiet();
+}

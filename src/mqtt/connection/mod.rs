@@ -62,6 +62,10 @@ const HEAD_MAX: usize = 65_535 + 16;
 /// The reader looks at the clock after this many packets, or when it has delivered.
 const PACKETS_PER_LOOK: usize = 1024;
 
+/// How often a connection that is closed for its output or by a takeover reads what has arrived. That
+/// empties a socket's buffer, and bounds what a client that goes on sending can add.
+const LAST_READS: u8 = 64;
+
 /// An MQTT connection.
 pub(super) struct Connection {
     mqtt: Arc<Mqtt>,
@@ -100,8 +104,8 @@ pub(super) struct Connection {
     resume: bool,
     /// Length of the packet at the front of `input`; 0 if unknown.
     need: usize,
-    /// Whether the socket was read once more after a takeover.
-    is_drained: bool,
+    /// What is left of [`LAST_READS`].
+    last_reads: u8,
 }
 
 /// Why a turn ended.
@@ -124,6 +128,12 @@ enum Turn {
     Pause,
     /// The connection ends.
     End(Ended),
+}
+
+/// Whether a connection that is closed for this reason may still publish what it has sent.
+fn spares_input(reason: CloseReason) -> bool {
+    use CloseReason::{DuplicateClientId, SlowConsumerPendingBytes, SlowConsumerWriteDeadline};
+    matches!(reason, DuplicateClientId | SlowConsumerPendingBytes | SlowConsumerWriteDeadline)
 }
 
 /// Serves an MQTT connection until it ends.
@@ -185,6 +195,7 @@ impl Connection {
         client: &Arc<Client>,
         receiver: Arc<Receiver>,
     ) -> Result<Box<Self>, CloseReason> {
+        client.endpoint.set_flag(flag::READS_TO_END, true);
         client.apply_settings();
         client.set_trace();
         client.log_debug("Client connection created");
@@ -207,7 +218,7 @@ impl Connection {
             unreleased: None,
             refusal: None,
             has_no_local: false,
-            is_drained: false,
+            last_reads: LAST_READS,
             refuses_qos2: options.reject_qos2_pub,
             downgrades_qos2: options.downgrade_qos2_sub,
             posts: LazyBox::default(),
@@ -304,12 +315,10 @@ impl Connection {
         let clock = hub.env.clock();
         let end = clock.now().after(TURN_TIME);
         for _ in 0..BATCHES_PER_TURN {
-            // A client may close right after its DISCONNECT. Packets that were read still count. So
-            // does a DISCONNECT that is not read yet when the client is back on another connection.
+            // What has arrived counts, such as a DISCONNECT before the client's next connection.
             let closing = self.client.endpoint.closing();
-            let drains = closing == Some(CloseReason::DuplicateClientId) && !self.is_drained;
-            let ends = |reason: &_| !drains && (!self.resume || *reason != CloseReason::WriteError);
-            if let Some(reason) = closing.filter(ends) {
+            let drains = closing.is_some_and(spares_input) && (self.resume || self.last_reads > 0);
+            if let Some(reason) = closing.filter(|_| !drains) {
                 return Poll::Ready(Turn::End(reason.into()));
             }
             // Held messages must not pile up: an alias makes a long subject of a few bytes.
@@ -319,14 +328,17 @@ impl Connection {
             if closing.is_none() && self.client.take_gap() {
                 return Poll::Ready(Turn::Recall);
             }
-            self.is_drained |= drains;
+            self.last_reads -= u8::from(drains && !self.resume);
             self.note_kept();
             let turn =
                 match Workspace::with(&hub, |scratch, batch| self.poll_batch(cx, scratch, batch)) {
-                    Poll::Pending if drains => None,
+                    Poll::Pending if drains => {
+                        self.last_reads = 0;
+                        None
+                    }
                     turn => ready!(turn),
                 };
-            if !self.is_held() {
+            if drains || !self.is_held() {
                 self.send_posts();
             }
             match turn {
@@ -557,6 +569,10 @@ impl Connection {
         match kind {
             kind::CONNECT => Err(Malformed::SecondConnect.into()),
             kind::PUBREL => self.release_stored(Ack::read(kind, body)?.identifier).await,
+            // No answer would follow, and the session may be another connection's by now.
+            kind::SUBSCRIBE | kind::UNSUBSCRIBE if self.client.endpoint.closing().is_some() => {
+                Ok(())
+            }
             kind::SUBSCRIBE => self.subscribe(body).await,
             kind::UNSUBSCRIBE => self.unsubscribe(body).await,
             kind::PINGREQ => {
