@@ -4,6 +4,7 @@ use super::delivery::receiver::{Kept, Receiver};
 use super::hand_over::HandOvers;
 use super::names::{MESSAGES, RETAINED, is_name};
 use super::retained::Storing;
+use super::session::takeover::TAKEOVER_MAX;
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
@@ -50,6 +51,7 @@ pub(super) mod kind {
     pub(in super::super) const DELETE_CONSUMER: &str = "CD";
     pub(in super::super) const CONSUMER_INFO: &str = "CI";
     pub(in super::super) const PING: &str = "PI";
+    pub(in super::super) const TAKE_OVER: &str = "TO";
     pub(in super::super) const STORE: &str = "MS";
     pub(in super::super) const GET: &str = "ML";
     pub(in super::super) const DELETE: &str = "MD";
@@ -126,6 +128,13 @@ impl ApiError {
         matches!(self, Self::Refused { code: Self::STORE_FAILED, description }
             if description == "maximum messages per subject exceeded")
     }
+}
+
+/// Whether `subject` is a server's for requests of this kind. A server answers on no subject that a
+/// client may have chosen.
+pub(super) fn is_reply_of(kind: &str, subject: &[u8]) -> bool {
+    subject.starts_with(b"$MQTT.JSA.")
+        && crate::wire::subject::token_at(subject, 4) == kind.as_bytes()
 }
 
 /// Maps the expected error `code` to `Ok(None)`.
@@ -395,12 +404,20 @@ impl Api {
         self.ask(kind::PING, "", &subject, b"", b"").await.is_ok()
     }
 
-    /// Answers a [ping](Self::ping), but on no subject that a client may have chosen.
+    /// Asks the server at `subject` to end a connection. Without an answer, the new one goes on.
+    pub(super) async fn take_over(&self, subject: &str, which: &str) {
+        let _ = self.ask(kind::TAKE_OVER, "", subject, b"", which.as_bytes()).await;
+    }
+
+    /// Posts an empty answer to another server.
+    pub(super) fn answer(&self, posts: &mut Posts, reply: &[u8]) {
+        posts.post_unmapped(&self.post(reply, b"", b"", b""));
+    }
+
+    /// Answers a [ping](Self::ping).
     fn pong(&self, arrival: &Arrival<'_>, posts: &mut Posts) {
-        let is_ping = |subject| crate::wire::subject::token_at(subject, 4) == kind::PING.as_bytes();
-        if arrival.reply.starts_with(b"$MQTT.JSA.") && is_ping(arrival.reply) && is_ping(arrival.to)
-        {
-            posts.post_unmapped(&self.post(arrival.reply, b"", b"", b""));
+        if is_reply_of(kind::PING, arrival.reply) && is_reply_of(kind::PING, arrival.to) {
+            self.answer(posts, arrival.reply);
         }
     }
 
@@ -524,7 +541,9 @@ impl Api {
         let is_copy = subject.starts_with(MESSAGES.1) || subject.starts_with(RETAINED.1);
         let is_write = matches!(kind, kind::STORE | kind::STORE_SESSION);
         let permits = if is_write { &self.writes } else { &self.permits };
-        let permit = if is_copy { None } else { Some(permits.acquire().await) };
+        // A takeover does not ask JetStream, and must not hold up those who do if its server is frozen.
+        let is_takeover = kind == kind::TAKE_OVER;
+        let permit = if is_copy || is_takeover { None } else { Some(permits.acquire().await) };
         if is_write && !is_copy {
             let is_held = || self.hand_overs.holds(&self.account, [subject.as_bytes()].into_iter());
             self.hand_overs.pass(self.hub.env.clock(), is_held).await;
@@ -535,7 +554,8 @@ impl Api {
         service::publish(&self.hub, &self.endpoint, |posts| {
             posts.post(&self.post(subject.as_bytes(), &reply, headers, payload));
         });
-        let answer = self.hub.env.clock().timeout(self.timeout, answer).await;
+        let timeout = if is_takeover { TAKEOVER_MAX } else { self.timeout };
+        let answer = self.hub.env.clock().timeout(timeout, answer).await;
         drop(permit);
         if let Some(Ok(answer)) = answer {
             return Ok(answer);

@@ -244,3 +244,24 @@ fn a_publisher_stays_connected_while_its_streams_change_their_leaders() {
         }
     });
 }
+
+#[test]
+fn the_will_of_a_moved_device_comes_before_what_it_publishes_next() {
+    let brokers = brokers();
+    let mut watcher = brokers[0].device("watcher");
+    watcher.subscribe("state/+", 1);
+    for n in 0..24 {
+        let topic = format!("state/{n}");
+        let will = Message::new(&topic, "offline", 1).retained();
+        let hello = Hello::new(&topic).v5(n % 2 == 0).will(will);
+        let hello = if n % 4 < 2 { hello.keep(600) } else { hello };
+        let _old = hello.connect(&brokers[n % 3]);
+        let mut new = hello.connect(&brokers[(n + 1) % 3]);
+        new.post(&Message::new(&topic, "online", 1).retained());
+        assert_eq!([0; 2].map(|_| watcher.take().payload), ["offline", "online"]);
+        let mut later = brokers[(n + 2) % 3].device("");
+        later.subscribe(&topic, 0);
+        assert_eq!(later.take().payload, "online");
+        new.leave();
+    }
+}

@@ -22,9 +22,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a new connection waits for the one that it replaces to publish its will.
-const HANDOVER_MAX: Duration = Duration::from_secs(2);
-
 /// After this long, a client may have given up its CONNECT.
 const SLOW_CONNECT: Duration = Duration::from_millis(500);
 
@@ -178,7 +175,12 @@ impl Connection {
             if self.has_given_up(began).await {
                 return Err(CloseReason::ClientClosed.into());
             }
-            self.replace_holder(sessions, &session).await;
+            if let Some(label) = sessions.replace_holder(&session).await {
+                let id = &session.id;
+                self.inner.who.client.log_warn(&format!(
+                    "Replacing old client {label:?} since both have the same client ID {id:?}"
+                ));
+            }
             reserved.begin_claim();
             let present = self
                 .take(sessions, &session, connect, began)
@@ -237,22 +239,6 @@ impl Connection {
                 let ended = about("stored session does not match client ID");
                 Err(Ended { reason: Some(Reason::BAD_CLIENT_ID), ..ended })
             }
-        }
-    }
-
-    /// Closes the connection that has the session, and waits until it has left. Its will then
-    /// precedes all that the new one publishes.
-    async fn replace_holder(&self, sessions: &Sessions, session: &Session) {
-        let Some(before) = session.holder() else { return };
-        let (label, id) = (before.endpoint.label(), &session.id);
-        let was_open = before.endpoint.close(CloseReason::DuplicateClientId);
-        let clock = self.inner.who.hub.env.clock();
-        clock.timeout(HANDOVER_MAX, before.gone.notified()).await;
-        if was_open && !before.has_disconnected() {
-            sessions.replaced(id);
-            self.inner.who.client.log_warn(&format!(
-                "Replacing old client {label:?} since both have the same client ID {id:?}"
-            ));
         }
     }
 

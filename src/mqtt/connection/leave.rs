@@ -7,6 +7,7 @@ use crate::broker::{CloseReason, Posts};
 use crate::conn::context::Phase;
 use crate::mqtt::delivery::receiver::Link;
 use crate::mqtt::names::SESSIONS;
+use crate::mqtt::session::takeover::{CLAIM_MAX, TAKEOVER_MAX};
 use crate::mqtt::wall_ms;
 use crate::mqtt::will::StoredWill;
 use crate::wire::mqtt::{Disconnect, Malformed, Reason};
@@ -41,8 +42,13 @@ impl Connection {
         let Some(link) = self.link.clone() else { return self.say_why(ended) };
         let Link { sessions, session } = &link;
         self.send_posts();
-        sessions.api.forget(&self.client);
         let is_stopping = self.inner.who.ctx().phase() == Phase::ShuttingDown;
+        let is_replaced =
+            !is_stopping && self.client.endpoint.closing() == Some(CloseReason::DuplicateClientId);
+        match is_replaced {
+            true => self.client.withhold(),
+            false => sessions.api.forget(&self.client),
+        }
         let is_allowed = self.will.as_ref().is_some_and(|will| self.may_leave(will));
         let waits = |delay_s: u32| is_stopping || is_allowed && delay_s > 0;
         if session.is_held_by(&self.client) {
@@ -69,11 +75,20 @@ impl Connection {
         if has_detached {
             sessions.left(&session.id);
         }
+        if is_replaced {
+            // The new connection may be on another server, whose writes take another way.
+            self.inner.who.hub.env.clock().timeout(TAKEOVER_MAX, self.client.settled()).await;
+            if has_detached && session.holder().is_none() {
+                sessions.tend_after(session, CLAIM_MAX);
+            }
+        }
         self.client.gone.notify_one();
         if is_due {
             self.allowance().admit(pin!(self.end_stored_will(&link, is_kept))).await;
         }
-        if has_detached {
+        if is_replaced {
+            sessions.api.forget(&self.client);
+        } else if has_detached {
             self.allowance().admit(pin!(sessions.tend(session))).await;
         }
     }

@@ -95,7 +95,7 @@ impl Sessions {
     /// Whether the server that keeps a session's deadlines should be publishing its will.
     pub(crate) fn is_will_due_elsewhere(&self, session: &Session) -> bool {
         let state = session.lock();
-        state.is_foreign
+        state.foreign.is_some()
             && state.will_due_ms().is_some_and(|at| {
                 // That server's clock may be ahead.
                 state.will_delay_s() == Some(0) || at <= wall_ms(&self.api.hub)

@@ -4,6 +4,7 @@
 //! subs.rs      its subscriptions
 //! record.rs    its stored form
 //! table.rs     the sessions of an account
+//! takeover.rs  ends the connection that has one, for a new connection
 //! cache.rs     how many of them stay in memory without a client
 //! expiry.rs    their deadlines
 //! orphans.rs   those whose server is gone
@@ -15,6 +16,7 @@ mod orphans;
 mod record;
 pub(super) mod subs;
 pub(super) mod table;
+pub(super) mod takeover;
 
 use super::Pace;
 use super::api::{Api, ApiError, kind};
@@ -75,8 +77,8 @@ pub(super) struct State {
     pub(super) record: u64,
     /// The record lacks that the client has left.
     pub(super) is_unsaved: bool,
-    /// It was read from the record of another server, and not written since.
-    is_foreign: bool,
+    /// The other server whose record it was read from, unless it was written since.
+    foreign: Option<Box<str>>,
     pub(super) subs: Subs,
     /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
     pub(super) consumers: SmallMap<String, Box<Durable>>,
@@ -198,7 +200,7 @@ impl Session {
         let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
         let seq = stored.map_err(|cause| Unsaved { id: self.id.to_string(), seq, cause })?;
         let mut state = self.lock();
-        (state.record, state.is_foreign) = (seq, false);
+        (state.record, state.foreign) = (seq, None);
         Ok(())
     }
 

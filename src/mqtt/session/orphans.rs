@@ -64,6 +64,11 @@ impl Watch {
         }
     }
 
+    /// Whether a server has missed its last ping.
+    pub(super) fn is_silent(&self, server: &str) -> bool {
+        self.servers.lock().get(server).is_some_and(|one| one.missed > 0)
+    }
+
     /// Starts watching a server, which must be one that answers pings.
     fn add(&self, server: &str) {
         let mut servers = self.servers.lock();

@@ -3,7 +3,7 @@
 use super::cache::Cached;
 use super::expiry::Deadlines;
 use super::orphans::Watch;
-use super::{Session, Unusable, read_record};
+use super::{Session, Unusable, read_record, takeover};
 use crate::auth::authenticator::Authenticator;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
@@ -110,6 +110,7 @@ const ANSWERS: &[u8] = b"1";
 const STORED_SESSIONS: &[u8] = b"2";
 const RETAINED_MESSAGES: &[u8] = b"3";
 const REPLIES: &[u8] = b"4";
+const TAKEOVERS: &[u8] = b"5";
 
 impl Sessions {
     /// Opens MQTT in an account, whose streams are created if necessary.
@@ -193,6 +194,7 @@ impl Sessions {
         let sessions = format!("{RESERVED}JSA.*.SP.*.*");
         self.listen(&answers, ANSWERS);
         self.listen(&sessions, STORED_SESSIONS);
+        self.listen(&takeover::subject(&api.server), TAKEOVERS);
         self.listen(&self.retained.inbox, RETAINED_MESSAGES);
         if streams::open(api, wanted).await? {
             self.watch.search_again();
@@ -296,9 +298,9 @@ impl Sessions {
         if record.id != id {
             return Err(Unusable::Collision);
         }
-        let is_own = record.origin == self.api.server;
+        let (is_own, origin) = (record.origin == self.api.server, record.origin.as_str().into());
         let session = Session::restore(stored.seq, record);
-        session.lock().is_foreign = !is_own;
+        session.lock().foreign = (!is_own).then_some(origin);
         if is_own {
             // Its connection ended with this server's last run.
             session.lock().left_ms.get_or_insert_with(|| wall_ms(&self.api.hub));
@@ -429,13 +431,7 @@ impl Sessions {
         };
         self.remove(session);
         if let Some(client) = holder {
-            self.replaced(&session.id);
-            self.api.warn(format_args!(
-                "{} - Closing because a remote connection has started with the same client ID: {:?}",
-                client.endpoint.label(),
-                session.id
-            ));
-            client.endpoint.close(CloseReason::DuplicateClientId);
+            self.close_for_remote(session, &client);
         }
     }
 
@@ -479,7 +475,12 @@ impl Service for Sessions {
             match arrivals[0].sub.sid() {
                 ANSWERS => self.api.answered(arrivals, posts),
                 // An imported notice is about the exporter's session with the same client id.
-                STORED_SESSIONS if by.scope.account.id != self.api.account.id => {}
+                STORED_SESSIONS | TAKEOVERS if by.scope.account.id != self.api.account.id => {}
+                TAKEOVERS => {
+                    for arrival in arrivals {
+                        self.give_way(arrival, posts);
+                    }
+                }
                 STORED_SESSIONS => {
                     arrivals.iter().for_each(|arrival| self.taken_elsewhere(arrival))
                 }
