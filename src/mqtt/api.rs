@@ -1,7 +1,7 @@
 //! The JetStream API client through which MQTT persists all its state.
 
 use super::delivery::receiver::{Kept, Receiver};
-use super::hand_over::HandOvers;
+use super::hand_over::{HandOvers, Unanswered};
 use super::names::{MESSAGES, RETAINED, is_name};
 use super::retained::Storing;
 use super::session::takeover::TAKEOVER_MAX;
@@ -34,6 +34,10 @@ const CREATIONS_MAX: usize = 32;
 
 /// How long a get or deletion is repeated that meets an election, and the pause before that.
 const REPEATS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(50));
+
+/// Writes to streams with replicas wait for so many timeouts, since a leader that dies silently takes
+/// about one to be replaced. They look for a new leader at this interval.
+const FAILOVER: (u32, Duration) = (3, Duration::from_millis(50));
 
 /// Begins the last token of reply subjects. Those of upstream's servers have no hyphen.
 pub(super) const OURS: &str = "rs-";
@@ -349,9 +353,14 @@ impl Api {
         (reply, number)
     }
 
+    /// The number that ends one of this server's reply subjects.
+    fn number(&self, reply: &[u8]) -> Option<u64> {
+        parse_u64(domain::split(reply).0.strip_prefix(self.secret.as_bytes())?)
+    }
+
     /// Takes out the entry that waits for an answer to `reply`.
     fn claim(&self, reply: &[u8]) -> Option<Waiting> {
-        let number = parse_u64(domain::split(reply).0.strip_prefix(self.secret.as_bytes())?)?;
+        let number = self.number(reply)?;
         self.waiting.lock().remove(&number)
     }
 
@@ -561,27 +570,33 @@ impl Api {
             return Ok(answer);
         }
         self.waiting.lock().remove(&number);
-        Err(self.timed_out(kind, subject))
+        Err(timed_out(timeout, kind, subject))
     }
 
-    fn timed_out(&self, kind: &'static str, subject: &str) -> ApiError {
-        ApiError::Timeout { after: go_duration(self.timeout), kind, subject: subject.to_owned() }
-    }
-
-    /// Waits until the streams have acked all of the client's messages.
-    pub(super) async fn settle(&self, client: &Arc<Receiver>) -> Result<(), ApiError> {
-        if self
-            .hub
-            .env
-            .clock()
-            .timeout(self.timeout, client.until(|| client.is_settled()))
-            .await
-            .is_some()
-        {
-            return Ok(());
+    /// Waits until the streams have acked all of the client's messages. With `copies`, a new leader
+    /// gets those that its predecessor has left unanswered.
+    pub(super) async fn settle(
+        &self,
+        client: &Arc<Receiver>,
+        mut copies: Option<&mut Unanswered>,
+    ) -> Result<(), ApiError> {
+        let (timeout, interval) = match copies {
+            Some(_) => (self.timeout.saturating_mul(FAILOVER.0), FAILOVER.1),
+            None => (self.timeout, self.timeout),
+        };
+        let clock = self.hub.env.clock();
+        let end = clock.now().after(timeout);
+        while clock.timeout(interval, client.until(|| client.is_settled())).await.is_none() {
+            let Some(copies) = copies.as_mut().filter(|_| clock.now() < end) else {
+                self.forget(client);
+                return Err(timed_out(timeout, kind::STORE, MESSAGES.1));
+            };
+            let is_awaited = |reply: &[u8]| {
+                self.number(reply).is_some_and(|number| self.waiting.lock().contains_key(&number))
+            };
+            self.send(copies.for_new_leaders(is_awaited));
         }
-        self.forget(client);
-        Err(self.timed_out(kind::STORE, MESSAGES.1))
+        Ok(())
     }
 
     /// Like [`Self::settle`], for a client that is closed. Returns whether the streams were available.
@@ -731,6 +746,10 @@ impl Api {
     ) {
         posts.post(&self.post(subject, b"", headers, payload));
     }
+}
+
+fn timed_out(after: Duration, kind: &'static str, subject: &str) -> ApiError {
+    ApiError::Timeout { after: go_duration(after), kind, subject: subject.to_owned() }
 }
 
 /// Encodes a request body; `()` gives an empty one.

@@ -265,3 +265,18 @@ fn the_will_of_a_moved_device_comes_before_what_it_publishes_next() {
         new.leave();
     }
 }
+
+#[test]
+fn a_message_that_dies_with_its_streams_leader_goes_to_the_next_one() {
+    let brokers = brokers();
+    let (mut reader, mut writer) = (brokers[1].device("reader"), brokers[2].device("writer"));
+    reader.subscribe("a", 0);
+    brokers[1].client("all").move_leader("STREAM", "$MQTT_msgs", "n1");
+    writer.publish("a", "before", 1);
+    brokers[0].signal(Signal::STOP);
+    writer.send(&Message::new("a", "amid", 1).encode(true));
+    assert_eq!([0; 2].map(|_| reader.take().payload), ["before", "amid"]);
+    brokers[0].signal(Signal::KILL);
+    assert_eq!(writer.outcome(0x40).1, 0);
+    reader.is_quiet();
+}

@@ -27,6 +27,7 @@ mod subscribe;
 mod unreleased;
 
 use super::delivery::receiver::{Link, Receiver};
+use super::hand_over::Unanswered;
 use super::{Mqtt, Pace};
 use crate::auth::users::ConnectionType;
 use crate::base::lazy_box::LazyBox;
@@ -96,6 +97,8 @@ pub(super) struct Connection {
     pub(super) downgrades_qos2: bool,
     /// Messages for JetStream, published after the current batch.
     pub(super) posts: LazyBox<Posts>,
+    /// Copies of those that were published, unless the streams are in this process.
+    unanswered: Option<Box<Unanswered>>,
     /// Bytes that are not processed yet, from `at` on.
     input: Vec<u8>,
     /// Above 0 only with `resume`.
@@ -222,6 +225,7 @@ impl Connection {
             refuses_qos2: options.reject_qos2_pub,
             downgrades_qos2: options.downgrade_qos2_sub,
             posts: LazyBox::default(),
+            unanswered: None,
             resume: !input.is_empty(),
             input,
             at: 0,
@@ -329,6 +333,7 @@ impl Connection {
                 return Poll::Ready(Turn::Recall);
             }
             self.last_reads -= u8::from(drains && !self.resume);
+            self.unanswered.take_if(|_| drains || self.client.is_settled());
             self.note_kept();
             let turn =
                 match Workspace::with(&hub, |scratch, batch| self.poll_batch(cx, scratch, batch)) {
@@ -366,6 +371,9 @@ impl Connection {
     /// Publishes what the last batch left for JetStream.
     pub(super) fn send_posts(&mut self) {
         if let Some(link) = self.link.as_ref().filter(|_| !self.posts.is_empty()) {
+            if !link.sessions.is_standalone && !self.client.is_settled() {
+                self.unanswered.get_or_insert_default().add(&self.posts);
+            }
             link.sessions.api.send(self.posts.take());
         }
     }
@@ -607,11 +615,13 @@ impl Connection {
                 .hand_overs
                 .pass(self.inner.who.hub.env.clock(), || self.awaits_leader(link))
                 .await;
-            link.sessions.api.send(self.posts.take());
+            self.send_posts();
         }
-        if !self.client.is_settled() {
-            link.sessions.api.settle(&self.client).await?;
+        let mut copies = self.unanswered.take();
+        if let Some(link) = self.link.as_ref().filter(|_| !self.client.is_settled()) {
+            link.sessions.api.settle(&self.client, copies.as_deref_mut()).await?;
         }
+        drop(copies);
         self.note_kept();
         if self.client.endpoint.closing() != Some(CloseReason::DuplicateClientId) {
             self.replace_leftovers().await?;
