@@ -5,6 +5,8 @@ use crate::base::limits::{MQTT_ACK_MAX, MQTT_NAME_MAX};
 use crate::model::short_hash;
 use crate::operator::Issued;
 use crate::wire::mqtt::Qos;
+pub(super) use crate::wire::mqtt::copies::published_qos;
+use crate::wire::mqtt::copies::{self, HEADER, PUBLISHED};
 use crate::wire::{headers, subject};
 use smallvec::SmallVec;
 
@@ -14,7 +16,7 @@ pub(super) const DELIVER: &str = "$MQTT.sub.";
 pub(super) const DELIVER_RELEASES: &str = "$MQTT.deliver.pubrel.";
 
 /// Stream name and subject prefix for QoS 1 and 2 messages.
-pub(super) const MESSAGES: (&str, &str) = ("$MQTT_msgs", "$MQTT.msgs.");
+pub(super) const MESSAGES: (&str, &str) = ("$MQTT_msgs", copies::PREFIX);
 /// Stream name and subject prefix for retained messages.
 pub(super) const RETAINED: (&str, &str) = ("$MQTT_rmsgs", "$MQTT.rmsgs.");
 /// Stream name and subject prefix for session records.
@@ -32,10 +34,6 @@ pub(super) fn is_name(name: &str) -> bool {
     (1..=MQTT_NAME_MAX).contains(&name.len()) && name.bytes().all(is_plain)
 }
 
-/// The header that holds the QoS of a message published over MQTT.
-const PUBLISHED: &[u8] = b"Nmqtt-Pub";
-const HEADER: &[u8] = b"NATS/1.0\r\nNmqtt-Pub:";
-
 /// The header block of a message that came by MQTT.
 pub(super) fn published(qos: Qos) -> &'static [u8] {
     match qos {
@@ -43,18 +41,6 @@ pub(super) fn published(qos: Qos) -> &'static [u8] {
         1 => b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n",
         _ => b"NATS/1.0\r\nNmqtt-Pub:2\r\n\r\n",
     }
-}
-
-/// The QoS that a message was published with; `None` if it did not come by MQTT.
-#[inline]
-pub(super) fn published_qos(block: &[u8]) -> Option<Qos> {
-    let digit = match block.strip_prefix(HEADER) {
-        Some([digit @ b'0'..=b'2', ..]) => digit,
-        None if block.is_empty() => return None,
-        // A NATS client that passes a message on may write a blank after the colon.
-        _ => headers::value(block, PUBLISHED)?.first()?,
-    };
-    digit.checked_sub(b'0').filter(|qos| *qos <= 2)
 }
 
 const SUBJECT: &[u8] = b"Nmqtt-Subject";

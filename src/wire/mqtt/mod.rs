@@ -12,6 +12,7 @@
 //! disconnect.rs   a client's DISCONNECT
 //! answer.rs       the packets that only a server sends
 //! topic.rs        conversion between topics and subjects
+//! copies.rs       the stored copies of messages with QoS 1 and 2
 //! domain.rs       the JetStream domain that a stored message is meant for
 //! sparkplug.rs    Sparkplug B birth and death messages
 //! ```
@@ -21,6 +22,7 @@
 mod ack;
 pub mod answer;
 pub mod connect;
+pub mod copies;
 mod disconnect;
 pub mod domain;
 mod error;

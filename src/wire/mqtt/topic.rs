@@ -82,7 +82,7 @@ pub enum Carried<'a> {
 }
 
 /// The prefixes under which a server passes on a message to the rest of the subject.
-const COPIES: [&str; 3] = ["$MQTT.msgs.", "$MQTT.rmsgs.", "$sparkplug.certificates."];
+const COPIES: [&str; 3] = [super::copies::PREFIX, "$MQTT.rmsgs.", "$sparkplug.certificates."];
 
 /// Whether `subject` is that of a topic's copy, for subscribers anywhere.
 pub(super) fn is_copy(subject: &[u8]) -> bool {

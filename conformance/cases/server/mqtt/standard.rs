@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::mqtt::{Client, Hello, broker, broker_with, publish};
+use serde_json::json;
 
 crate::cases! {
     "server/mqtt_test.go",
@@ -10,6 +11,7 @@ crate::cases! {
     better a_takeover_publishes_the_will => "mqtt-takeover-will",
     better blanks_and_stars_are_ordinary => "mqtt-topic-characters",
     better wildcards_are_whole_levels => "mqtt-partial-wildcards",
+    better republished_messages_keep_their_qos => "mqtt-republished",
     better version_5_is_accepted => "mqtt-5",
 }
 
@@ -56,6 +58,29 @@ async fn a_takeover_publishes_the_will(cx: Cx) {
         sub.message("status", "offline").await;
     }
     sub.message("status", "online").await;
+}
+
+async fn republished_messages_keep_their_qos(cx: Cx) {
+    let server = broker(&cx, "").await;
+    let republish = json!({"src": "raw.>", "dest": "stored.>"});
+    let stream = json!({"name": "RAW", "subjects": ["raw.>"], "republish": republish});
+    let nats = server.client().await;
+    nats.request("$JS.API.STREAM.CREATE.RAW", stream.to_string().into()).await.unwrap();
+    let mut publisher = Client::connect(&server, "pub").await;
+    let mut subs = [Client::connect(&server, "zero").await, Client::connect(&server, "one").await];
+    for (qos, sub) in (0..).zip(&mut subs) {
+        sub.subscribe(&[("stored/+", qos)]).await;
+    }
+    publisher.publish(1, "raw/1", "first").await;
+    let [zero, one] = &mut subs;
+    zero.message("stored/1", "first").await;
+    if !cx.on_upstream() {
+        assert_eq!(one.message("stored/1", "first").await.qos, 1);
+    }
+    publisher.publish(0, "raw/1", "second").await;
+    for sub in &mut subs {
+        sub.message("stored/1", "second").await;
+    }
 }
 
 async fn blanks_and_stars_are_ordinary(cx: Cx) {

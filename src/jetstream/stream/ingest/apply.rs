@@ -8,6 +8,7 @@ use crate::jetstream::stream::retention;
 use crate::model::{RetentionPolicy, Time};
 use crate::store::message;
 use crate::store::stream::{Filter, StoreError};
+use crate::wire::mqtt::copies;
 use crate::wire::{headers, subject};
 use std::io::Write;
 
@@ -192,13 +193,11 @@ impl Turn<'_> {
             payload = b"";
         }
         block.extend_from_slice(b"\r\n");
-        self.posts.post_unmapped(&Post {
-            account: &self.account.account,
-            to: target,
-            subject: target,
-            reply: b"",
-            headers: &block,
-            payload,
-        });
+        let copy = copies::of_republished(target, &checked.headers);
+        let copy = copy.as_ref().map(|(to, headers)| (&**to, &**headers));
+        for (to, headers) in [(target, &*block)].into_iter().chain(copy) {
+            let (account, reply) = (&self.account.account, &b""[..]);
+            self.posts.post_unmapped(&Post { account, to, subject: to, reply, headers, payload });
+        }
     }
 }
