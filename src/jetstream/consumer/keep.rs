@@ -10,8 +10,9 @@
 use super::core::Unsaved;
 use super::outlet::answer;
 use super::{Consumer, State};
-use crate::broker::Posts;
+use crate::base::disk::DiskUse;
 use crate::broker::posts::Mark;
+use crate::broker::{Posts, service};
 use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::context::Context;
 use crate::jetstream::stream::Stream;
@@ -281,7 +282,7 @@ impl Consumer {
     fn save(self: &Arc<Self>) {
         loop {
             let mut kept = self.kept.lock();
-            let (unsaved, confirm, unsent) = {
+            let (unsaved, confirm, mut unsent) = {
                 let (now, wall_ns) = (self.now(), self.ctx.now_ns());
                 let mut state = self.state.lock();
                 let is_due = state.save_at.take_if(|at| at.0 as i64 <= now).is_some();
@@ -306,7 +307,8 @@ impl Consumer {
             drop(kept);
             // A full disk does not stop the deliveries, which may free it.
             if !unsent.is_empty() {
-                self.publish(|posts| posts.append(unsent));
+                let fill = &mut |posts: &mut Posts| posts.append(std::mem::take(&mut unsent));
+                service::publish_using(&self.ctx.hub, &self.endpoint, DiskUse::Usual, fill);
             }
             match written {
                 Ok(()) => self.confirm(&confirm),

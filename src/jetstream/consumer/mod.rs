@@ -151,7 +151,7 @@ struct State {
     volatile: bool,
     /// Reply subjects of acks to confirm once the state is on disk.
     confirm: LazyBox<Vec<KeptReply>>,
-    /// Messages to send once the state is on disk.
+    /// Messages to send and to remove once the state is on disk.
     unsent: LazyBox<Posts>,
     /// The percentage of acks sampled for metrics.
     sampled: u64,

@@ -200,9 +200,16 @@ impl Consumer {
             // An ack from before a power cut must not remove the new message of its sequence.
             done.retain(|seq| *seq > recovered || !stream.may_be_new(*seq));
         }
-        if !done.is_empty() {
-            posts.later(Arc::new(retention::Done::new(stream, self, done)));
+        if done.is_empty() {
+            return;
         }
+        let done = Arc::new(retention::Done::new(stream, self, done));
+        if state.confirm.is_empty() {
+            return posts.later(done);
+        }
+        // The thread that confirms an ack removes its message first, so that its client finds room.
+        state.unsent.later(done);
+        self.save_soon(state);
     }
 
     /// Hands the next turn to a task, which first waits for the client that is `behind` to read its
