@@ -5,7 +5,7 @@ use super::js::{Js, SECOND, with};
 use super::raft_traffic::{forward, freeze, last_words, message_entry, thaw};
 use super::replicas::{extent, raft_group, replicas_hold, stored_copy, stream_led_by_first};
 use crate::Cx;
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, in_time};
 use futures_util::future::join_all;
 use nats_server::jetstream::stream::replica::Message;
 use nats_server::raft::wire::{Batch, EntryKind};
@@ -76,6 +76,7 @@ async fn a_new_leader_looks_again(cx: Cx) {
     let js = cluster.js(1).await;
     let config = json!({"max_age": 3 * SECOND, "subject_delete_marker_ttl": HOUR});
     let streams = in_both_stores(&js, "S", config).await;
+    let expiry = Instant::now() + Duration::from_secs(3);
     join_all(streams.iter().map(|(name, _)| js.publish(name, ""))).await;
     join_all(streams.iter().map(|(name, _)| replicas_hold(&cluster, name, [1, 1, 1]))).await;
     cluster.kill(0);
@@ -89,6 +90,7 @@ async fn a_new_leader_looks_again(cx: Cx) {
         });
         last_words(&cluster, (0, 1), group, Batch::of(EntryKind::Normal, &entry)).await;
     }
+    in_time!(Instant::now() < expiry, "the messages expired before the leader's last words");
     for (name, _) in &streams {
         replicas_hold(&cluster, name, [1, 2, 2]).await;
         js.stream_leader_without(name, 0).await;
