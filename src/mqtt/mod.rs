@@ -13,6 +13,7 @@
 //! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
+//! api_error.rs    why they fail
 //! names.rs        stream, subject and header names shared with upstream
 //! ```
 //!
@@ -21,6 +22,7 @@
 //! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
 mod api;
+mod api_error;
 mod connection;
 mod consumers;
 mod delivery;
