@@ -185,3 +185,23 @@ fn what_a_device_sends_before_it_hangs_up_counts() {
     }
     watcher.is_quiet();
 }
+
+#[test]
+fn a_bridge_gets_no_echo_and_keeps_the_retain_flag() {
+    let broker = Broker::with("", "");
+    let mut writer = broker.device("writer");
+    for (name, level, qos) in [("MQTT", 0x84, 0), ("MQTT", 0x84, 1), ("MQIsdp", 0x83, 1)] {
+        let topic = format!("site/{level}/{qos}");
+        let mut bridge = super::Mqtt::open(&broker, false);
+        bridge.send(&packet(0x10, &[text(name), vec![level, 2, 0, 0], text(&topic)].concat()));
+        assert_eq!(bridge.expect(0x20), [0, 0]);
+        // MQTT 3.1 marks a repeated SUBSCRIBE as a duplicate.
+        let first = if name == "MQIsdp" { 0x8a } else { 0x82 };
+        bridge.send(&packet(first, &[vec![0, 1], text(&topic), vec![qos]].concat()));
+        assert_eq!(bridge.expect(0x90), [0, 1, qos]);
+        bridge.publish(&topic, "own", 1);
+        writer.post(&Message::new(&topic, "other", 1).retained());
+        let message = bridge.take();
+        assert_eq!((&*message.payload, message.retain), ("other", true));
+    }
+}
