@@ -33,7 +33,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     for n in 0..sim.plan.names {
         sim.spawn(async move |sim| operator::operate(sim, format!("S{n}")).await);
     }
-    let fleet = sim.plan.has_mqtt.then(|| Fleet::start(sim));
+    let fleet = if sim.plan.has_mqtt { Some(Fleet::start(sim).await) } else { None };
     let crews: Vec<_> = sim.plan.extensions.iter().map(|it| Crew::start(sim, *it)).collect();
     let floods = sim.plan.has_rates.then(|| Floods::start(sim));
     let filters = sim.plan.changes_filters.then(|| Filters::start(sim));

@@ -125,12 +125,17 @@ impl Server {
 
     /// A monitoring document.
     pub fn get(&self, path: &str) -> Value {
+        serde_json::from_str(&self.page(path)).unwrap()
+    }
+
+    /// A monitoring page as text.
+    pub fn page(&self, path: &str) -> String {
         let mut socket = TcpStream::connect(("127.0.0.1", self.http)).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         socket.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
         let mut response = String::new();
         socket.read_to_string(&mut response).expect("monitoring answers");
-        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+        response.split_once("\r\n\r\n").unwrap().1.to_owned()
     }
 
     /// The CPU time of the process so far. Other work on the machine does not add to it.

@@ -1,5 +1,5 @@
 //! Devices with persistent sessions. Each moves to any server when its own fails, and now and then
-//! without a reason.
+//! without a reason. Subscribers also sleep.
 
 use super::Fleet;
 use super::link::{Link, PINGRESP, REFUSED, SUBACK, login};
@@ -9,6 +9,7 @@ use nats_testkit::mqtt::packets::{
     Connect, Message, PUBACK, PUBCOMP, PUBREC, PUBREL, RECEIVE_MAX, SESSION_EXPIRY, ack, long,
     packet, short,
 };
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Longer than any run, with all steps of its clocks.
@@ -22,6 +23,8 @@ pub struct Device {
     has_session: bool,
     /// A SUBACK has confirmed its subscription, so it never asks again.
     is_subscribed: bool,
+    /// The identifiers of the messages with QoS 2 that it has got, until their PUBREL.
+    unreleased: BTreeSet<u16>,
 }
 
 /// What a device subscribes to.
@@ -48,7 +51,14 @@ impl Device {
             will: None,
             ..login()
         };
-        Self { sim, fleet, hello, has_session: false, is_subscribed: false }
+        Self {
+            sim,
+            fleet,
+            hello,
+            has_session: false,
+            is_subscribed: false,
+            unreleased: BTreeSet::new(),
+        }
     }
 
     async fn connect(&mut self) -> Checked<Link> {
@@ -140,7 +150,8 @@ impl Device {
                 && (answer.is_empty() || link.send(&answer).await.is_some())
             {}
             drop(link);
-            self.sim.sleep(self.sim.up_to(2 * SECOND)).await;
+            let sleep = if self.sim.one_in(5) { 20 } else { 2 };
+            self.sim.sleep(self.sim.up_to(sleep * SECOND)).await;
         }
         Ok(())
     }
@@ -167,14 +178,24 @@ impl Device {
                 Ok(Some(Vec::new()))
             }
             PINGRESP => Ok(Some(Vec::new())),
-            PUBREL => Ok(Some(packet(PUBCOMP, &body[..2]))),
+            PUBREL => {
+                let id = u16::from_be_bytes([body[0], body[1]]);
+                self.sim.trace(format_args!("{device} gets the PUBREL of {id}"));
+                self.unreleased.remove(&id);
+                Ok(Some(ack(PUBCOMP, id)))
+            }
             0x30..=0x3f => {
                 let message = Message::decode(first, body, true);
                 let id = ledger.id_in(&message.topic, &message.payload)?;
                 self.sim.trace(format_args!("{device} gets message {id} as {}", message.id));
                 self.sim.world.count("mqtt: delivered");
-                if ledger.deliver(name, id) && !filter.starts_with("$share/") {
-                    ledger.check_order(name, id)?;
+                // A device tells a copy with QoS 2 by its identifier alone.
+                if message.qos < 2 || self.unreleased.insert(message.id) {
+                    let is_first = ledger.deliver(name, id);
+                    ensure!(is_first || message.qos < 2, "mqtt twice", "{device} gets {id} again");
+                    if is_first && !filter.starts_with("$share/") {
+                        ledger.check_order(name, id)?;
+                    }
                 }
                 Ok(Some(ack(if message.qos == 2 { PUBREC } else { PUBACK }, message.id)))
             }

@@ -6,6 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The topic of all wills. They have no order, and a check of their own.
 pub const WILLS: &str = "data/wills";
+/// The topic of the messages with QoS 2.
+pub const ONCE: &str = "data/two";
+/// The topic of a NATS client's messages.
+pub const COMMANDS: &str = "data/commands";
 
 /// A subscription of one session, or of the members of a group.
 #[derive(Default)]
@@ -46,9 +50,9 @@ impl Ledger {
         self.confirmed.insert(id);
     }
 
-    /// The last confirmed message of a topic, or 0.
-    pub fn last_of(&self, topic: &str) -> u64 {
-        self.confirmed.iter().copied().rfind(|id| self.topic(*id) == topic).unwrap_or(0)
+    /// The confirmed messages of a topic, in order.
+    pub fn confirmed_of(&self, topic: &str) -> impl Iterator<Item = u64> {
+        self.confirmed.iter().copied().filter(move |id| self.topic(*id) == topic)
     }
 
     pub fn subscribed(&mut self, name: &'static str) {

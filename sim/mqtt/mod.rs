@@ -3,11 +3,13 @@
 mod device;
 mod ledger;
 mod link;
+mod mover;
+mod readings;
 
 use crate::context::{Checked, PATIENCE, Phase, SECOND, Sim};
 use crate::ensure;
 use device::{Device, Interest};
-use ledger::{Ledger, WILLS};
+use ledger::{Ledger, ONCE, WILLS};
 use link::{Link, PINGRESP, SUBACK, login};
 use nats_testkit::mqtt::packets::{Connect, Message, SESSION_EXPIRY, WILL_DELAY, long};
 use std::cell::{Cell, RefCell};
@@ -15,7 +17,7 @@ use std::rc::Rc;
 
 const RETAINED: &str = "state/lamp";
 /// Topic and QoS of each publisher.
-const PUBLISHERS: [(&str, u8); 3] = [("data/one", 1), ("data/two", 2), (RETAINED, 1)];
+const PUBLISHERS: [(&str, u8); 3] = [("data/one", 1), (ONCE, 2), (RETAINED, 1)];
 const GROUP: Interest = Interest { name: "group", filter: "$share/group/data/+", qos: 1 };
 const SUBSCRIBERS: [Interest; 4] = [
     Interest { name: "one", filter: "data/+", qos: 1 },
@@ -32,7 +34,8 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    pub fn start(sim: &Rc<Sim>) -> Rc<Self> {
+    pub async fn start(sim: &Rc<Sim>) -> Rc<Self> {
+        readings::create(sim).await;
         let (ledger, senders) = Default::default();
         let fleet = Rc::new(Self { sim: sim.clone(), ledger, senders });
         for (n, interest) in SUBSCRIBERS.into_iter().enumerate() {
@@ -44,6 +47,8 @@ impl Fleet {
             fleet.spawn(async move |_| device.publish_all(topic, qos, topic == RETAINED).await);
         }
         fleet.spawn(async |fleet| fleet.visit_all().await);
+        fleet.spawn(async |fleet| fleet.command_all().await);
+        sim.spawn(mover::roam);
         fleet
     }
 
@@ -99,7 +104,8 @@ impl Fleet {
     /// Checks that a new subscriber gets the last confirmed retained message, or a later one.
     /// Returns false if the subscription or the connection fails.
     async fn read_retained(&self, link: &mut Link, device: &str) -> Checked<bool> {
-        let (confirmed, mut found) = (self.ledger.borrow().last_of(RETAINED), 0);
+        let confirmed = self.ledger.borrow().confirmed_of(RETAINED).last().unwrap_or(0);
+        let mut found = 0;
         link.subscribe(RETAINED, 0).await;
         loop {
             match link.next(link.patience).await.flatten() {
@@ -145,7 +151,9 @@ impl Fleet {
         }
         self.await_delivery("mqtt not delivered", |topic| ![WILLS, RETAINED].contains(&topic))
             .await?;
-        self.await_delivery("will lost", |topic| topic == WILLS).await
+        self.await_delivery("will lost", |topic| topic == WILLS).await?;
+        self.verify_readings().await?;
+        mover::verify(sim).await
     }
 
     async fn await_delivery(&self, check: &'static str, wanted: fn(&str) -> bool) -> Checked {

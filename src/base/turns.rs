@@ -87,6 +87,13 @@ impl<T> Turns<T> {
         waiting.next_or_end()
     }
 
+    /// Like [`Turns::pop`], for a worker that takes several items at once. Its turn goes on.
+    pub fn pop_further(&self) -> Option<T> {
+        let mut waiting = self.waiting.lock();
+        waiting.served.clear();
+        waiting.next()
+    }
+
     /// Like [`Turns::pop`], for one of several workers. It keeps the `owner` of its last item.
     pub fn pop_after(&self, owner: &mut Option<String>) -> Option<T> {
         let mut waiting = self.waiting.lock();
@@ -98,6 +105,11 @@ impl<T> Turns<T> {
     pub fn length(&self) -> (usize, usize) {
         let waiting = self.waiting.lock();
         (waiting.lanes.values().map(|lane| lane.items.len()).sum(), waiting.served.len())
+    }
+
+    /// The memory of the items that wait.
+    pub fn bytes(&self) -> usize {
+        self.waiting.lock().lanes.values().map(|lane| lane.bytes).sum()
     }
 
     /// Whether the queue is empty and no thread is draining it.

@@ -172,7 +172,7 @@ pub struct Endpoint {
 
 /// Stands for deliveries that an endpoint's messages caused, while a task continues them.
 #[derive(Debug)]
-pub(super) struct Postponed {
+pub(crate) struct Postponed {
     endpoint: Weak<Endpoint>,
     /// Its share of [`POSTPONED_MAX`].
     weight: u32,
@@ -478,7 +478,7 @@ impl Endpoint {
     }
 
     /// Makes the reader wait for deliveries that continue in a task.
-    pub(super) fn postpone(self: &Arc<Self>) -> Postponed {
+    pub(crate) fn postpone(self: &Arc<Self>) -> Postponed {
         self.postponed.fetch_add(POSTPONED_MAX, Ordering::AcqRel);
         Postponed { endpoint: Arc::downgrade(self), weight: POSTPONED_MAX }
     }

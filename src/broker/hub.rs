@@ -98,6 +98,8 @@ pub struct ServerStats {
     pub out_bytes: AtomicU64,
     /// The share of the counts above that was exchanged with other servers.
     pub of_servers: Traffic,
+    /// Messages from or for MQTT clients that a stream has refused.
+    pub mqtt_refused: AtomicU64,
     /// Connections that read too slowly, by pending bytes or write deadline.
     pub slow_consumers: ByKind,
     /// Connections that did not answer PINGs.
@@ -207,9 +209,9 @@ impl Hub {
         self.cluster_streams.load().as_deref().and_then(Weak::upgrade)
     }
 
-    /// See [`ClusterStreams::acknowledge`].
-    pub fn cluster_acknowledges(&self, account: &str, to: &[u8]) -> bool {
-        self.clustered().is_some_and(|streams| streams.acknowledge(account, to))
+    /// See [`ClusterStreams::acknowledger`].
+    pub fn cluster_acknowledger(&self, account: &str, to: &[u8]) -> Option<super::Acknowledger> {
+        self.clustered()?.acknowledger(account, to)
     }
 
     /// See [`ClusterStreams::hold`].

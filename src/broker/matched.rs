@@ -186,6 +186,19 @@ impl Matched {
         self.targets.iter().flat_map(|to| &to.subs).any(|sub| matches!(sub.kind(), Kind::Internal))
     }
 
+    /// The plain subscriptions in the publisher's account.
+    pub fn own_subs(&self) -> impl Iterator<Item = &Arc<Subscription>> + Clone {
+        self.targets.iter().filter(|target| target.import.is_none()).flat_map(|target| &target.subs)
+    }
+
+    /// A result with one of [`Self::own_subs`] for each endpoint that `is_wanted`.
+    pub(super) fn only(&self, is_wanted: impl Fn(&Subscription) -> bool) -> Self {
+        let own = self.targets.iter().filter(|it| it.import.is_none() && is_wanted(&it.subs[0]));
+        let targets: Vec<Target> = own.map(|target| Target::new(&target.subs[0], None)).collect();
+        let (plain, deliver_as) = (targets.len(), self.deliver_as.clone());
+        Self { targets, plain, deliveries: plain, deliver_as, ..Self::default() }
+    }
+
     /// Empties the result and keeps its memory.
     pub fn clear(&mut self) {
         self.targets.clear();

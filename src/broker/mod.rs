@@ -6,6 +6,7 @@
 
 pub mod account;
 mod account_limits;
+pub mod acknowledger;
 pub mod batch;
 pub mod bucket;
 pub mod cache;
@@ -39,6 +40,7 @@ pub mod workspace;
 
 pub use account::{Account, Consumers, Keeper};
 pub use account_limits::{AccountLimits, Connections};
+pub use acknowledger::Acknowledger;
 pub use batch::{Batch, Publication};
 pub use endpoint::{CloseReason, Endpoint};
 pub use hub::Hub;

@@ -4,7 +4,7 @@ use super::batch::Publisher;
 use super::links::{ExportId, request_info};
 use super::posts::{Post, Posts};
 use super::sub::Subscription;
-use super::{Endpoint, Hub, Kind, SlowLink, Workspace};
+use super::{Acknowledger, Endpoint, Hub, Kind, SlowLink, Workspace};
 use crate::base::call::Call;
 use crate::base::disk::DiskUse;
 use std::sync::{Arc, Weak};
@@ -156,9 +156,9 @@ pub trait Service: Send + Sync {
         false
     }
 
-    /// Whether the service is a stream that acknowledges messages on their reply subjects.
-    fn acknowledges(&self) -> bool {
-        false
+    /// The service as a stream, if it acknowledges messages to this subject.
+    fn acknowledger(&self, _to: &[u8]) -> Option<Acknowledger> {
+        None
     }
 
     /// Where to note a link that cannot keep up with what the service [`publish`]es, in any account.
@@ -171,8 +171,11 @@ crate::base::debug_by_name!(Service);
 
 /// The streams of a cluster. On other servers, their subscriptions look like those of clients.
 pub trait ClusterStreams: Send + Sync {
-    /// Whether a stream of `account` acknowledges messages to `to`.
-    fn acknowledge(&self, account: &str, to: &[u8]) -> bool;
+    /// The stream of `account` that acknowledges messages to `to`.
+    fn acknowledger(&self, account: &str, to: &[u8]) -> Option<Acknowledger>;
+
+    /// Whether this server has learned the cluster's streams since its start.
+    fn are_known(&self) -> bool;
 
     /// Takes over a request that has no responders, if one is about to subscribe. Returns whether it
     /// did.

@@ -1,6 +1,7 @@
 //! The state that all connections of a server share.
 
 use super::callout::Callout;
+use super::client::Devices;
 use super::gateway::Gateways;
 use super::leaf::Leafs;
 use super::observer::Observer;
@@ -83,6 +84,8 @@ pub struct Context {
     pub websocket: OnceLock<websocket::Listener>,
     /// The port of the MQTT listener, once it is open.
     pub mqtt_port: OnceLock<u16>,
+    /// Stores the messages that NATS clients publish for MQTT clients.
+    pub devices: OnceLock<Weak<dyn Devices>>,
     /// The deadlines of all connections.
     pub timers: Timers,
     /// The buckets of users and accounts.
@@ -161,6 +164,7 @@ impl Context {
             certified: Certified::new(),
             websocket: OnceLock::new(),
             mqtt_port: OnceLock::new(),
+            devices: OnceLock::new(),
             timers: Timers::default(),
             rate_limits: SharedLimits::default(),
             observer: OnceLock::new(),

@@ -7,6 +7,7 @@
 use super::Context;
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
+use crate::broker::acknowledger::split_repeat;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{Account, Endpoint, Publication, Subscription};
@@ -170,8 +171,8 @@ impl Requester<'_> {
         }
         let mut services = found.services.iter().filter_map(|one| one.service()?.upgrade());
         let is_stream = BUCKETS.iter().any(|bucket| to.starts_with(bucket))
-            || services.any(|service| service.acknowledges())
-            || found.has_servers && self.ctx.hub.cluster_acknowledges(&account.name, to);
+            || services.any(|service| service.acknowledger(to).is_some())
+            || found.has_servers && self.ctx.hub.cluster_acknowledger(&account.name, to).is_some();
         let mut responder = if is_stream { Responder::Stream } else { Responder::Clients };
         if found.services.iter().any(|one| one.flags() & flag::RELAY != 0) {
             for import in account.imports().iter() {
@@ -217,5 +218,6 @@ pub(super) fn is_reserved(reply: &[u8]) -> bool {
     matches!(reply.first(), Some(b'_' | b'$'))
         && (reply.starts_with(b"_R_.")
             || reply.len() > ACK.len() && reply.starts_with(ACK)
-            || subject::is_gateway_reply(reply))
+            || subject::is_gateway_reply(reply)
+            || split_repeat(reply).is_some())
 }

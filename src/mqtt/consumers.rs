@@ -181,7 +181,12 @@ pub(super) fn create_only(api: &Api, stream: &str, config: &ConsumerConfig) {
 
 /// Deletes a consumer if it is there.
 pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
-    let deleted = api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE, &[stream, name], &()).await;
+    let (kind, names) = (kind::DELETE_CONSUMER, &[stream, name]);
+    // The consumers of single subscriptions have random names.
+    let deleted = match name.starts_with("$MQTT_") {
+        true => api.delete_by_name(kind, DELETE, names, &()).await,
+        false => api.request::<Nothing>(kind, DELETE, names, &()).await.map(drop),
+    };
     unless(deleted, ApiError::NO_CONSUMER).map(drop)
 }
 

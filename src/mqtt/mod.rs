@@ -12,8 +12,9 @@
 //! retained/       retained messages
 //! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
-//! api.rs          requests to JetStream
-//! api_error.rs    why they fail
+//! user_streams.rs the user's own streams on the subjects of clients
+//! from_nats.rs    messages of NATS clients with a QoS, and retained ones
+//! api/            requests to JetStream
 //! names.rs        stream, subject and header names shared with upstream
 //! ```
 //!
@@ -22,11 +23,11 @@
 //! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
 mod api;
-mod api_error;
 mod connection;
 mod consumers;
 mod delivery;
 mod extras;
+mod from_nats;
 mod hand_over;
 mod holds;
 mod names;
@@ -34,6 +35,7 @@ mod retained;
 mod session;
 mod shared;
 mod streams;
+mod user_streams;
 mod will;
 
 pub use connection::{serve, serve_upgraded};
@@ -42,7 +44,7 @@ use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks;
 use crate::base::{Clock, Mono};
-use crate::broker::{Account, CloseReason, Hub};
+use crate::broker::{Account, CloseReason, Endpoint, Hub};
 use crate::conn::Context;
 use crate::wire::connect::Connect;
 use hashbrown::HashMap;
@@ -68,20 +70,42 @@ pub struct Mqtt {
     is_lame_duck: AtomicBool,
     /// The options of all clients without credentials.
     anonymous: OnceLock<Arc<Connect>>,
-    accounts: Mutex<HashMap<String, Arc<OnceCell<Arc<Sessions>>>>>,
+    /// Publishes the confirmations for NATS clients.
+    endpoint: OnceLock<Arc<Endpoint>>,
+    accounts: Mutex<HashMap<String, Arc<OfAccount>>>,
 }
 
-impl Default for Mqtt {
-    fn default() -> Self {
-        Self {
-            is_lame_duck: AtomicBool::new(false),
-            anonymous: OnceLock::new(),
-            accounts: Mutex::new(Rank::Leaf, HashMap::new()),
-        }
+/// The MQTT state of an account.
+#[derive(Debug)]
+struct OfAccount {
+    /// Its first client opens them.
+    sessions: OnceCell<Arc<Sessions>>,
+    from_nats: from_nats::Queue,
+}
+
+impl OfAccount {
+    async fn sessions(
+        &self,
+        ctx: &Arc<Context>,
+        account: &Arc<Account>,
+    ) -> Result<Arc<Sessions>, String> {
+        self.sessions.get_or_try_init(|| Sessions::open(ctx, account)).await.cloned()
     }
 }
 
 impl Mqtt {
+    /// The state of a server without MQTT clients yet.
+    pub fn start(ctx: &Context) -> Arc<Self> {
+        let mqtt = Arc::new(Self {
+            is_lame_duck: AtomicBool::new(false),
+            anonymous: OnceLock::new(),
+            endpoint: OnceLock::new(),
+            accounts: Mutex::new(Rank::Leaf, HashMap::new()),
+        });
+        ctx.devices.get_or_init(|| Arc::<Self>::downgrade(&mqtt) as _);
+        mqtt
+    }
+
     /// From now on, clients that the server's end closes are told to use another one.
     pub fn redirect(&self) {
         self.is_lame_duck.store(true, Ordering::Relaxed);
@@ -91,18 +115,14 @@ impl Mqtt {
         self.is_lame_duck.load(Ordering::Relaxed)
     }
 
-    /// The account's MQTT state, which its first client initializes.
-    async fn sessions(
-        &self,
-        ctx: &Arc<Context>,
-        account: &Arc<Account>,
-    ) -> Result<Arc<Sessions>, String> {
-        let cell = self.accounts.lock().entry(account.name.clone()).or_default().clone();
-        cell.get_or_try_init(|| Sessions::open(ctx, account)).await.cloned()
+    fn of(&self, account: &Account) -> Arc<OfAccount> {
+        let new =
+            || Arc::new(OfAccount { sessions: OnceCell::new(), from_nats: from_nats::queue() });
+        self.accounts.lock().entry_ref(&*account.name).or_insert_with(new).clone()
     }
 
     fn opened(&self) -> Vec<Arc<Sessions>> {
-        self.accounts.lock().values().filter_map(|cell| cell.get().cloned()).collect()
+        self.accounts.lock().values().filter_map(|of| of.sessions.get().cloned()).collect()
     }
 
     /// Closes the clients and stores what they have not acked. JetStream must still run.

@@ -1,12 +1,13 @@
 //! Streams, subjects and headers that upstream uses too, so that a store can move between both
 //! servers.
 
+use crate::base::json;
 use crate::base::limits::{MQTT_ACK_MAX, MQTT_NAME_MAX};
 use crate::model::short_hash;
 use crate::operator::Issued;
 use crate::wire::mqtt::Qos;
 pub(super) use crate::wire::mqtt::copies::published_qos;
-use crate::wire::mqtt::copies::{self, HEADER, PUBLISHED};
+use crate::wire::mqtt::copies::{self, HEADER, PUBLISHED, RETAIN};
 use crate::wire::{headers, subject};
 use smallvec::SmallVec;
 
@@ -69,13 +70,12 @@ pub(super) fn read_unreleased(block: &[u8]) -> Option<(u8, &[u8])> {
 
 /// Gives the stored copy of a released message an id: the sequence that it had while unreleased. The
 /// stream then drops the copy that a repeated PUBREL would store. Streams behind leaf connections
-/// get the copy too, so the id has the `domain` whose sequence that is.
-pub(super) fn mark_once(block: &mut Vec<u8>, domain: &str, unreleased_seq: u64) {
+/// get the copy too, so the id begins with the `scope` of that sequence.
+pub(super) fn mark_once(block: &mut Vec<u8>, scope: &str, unreleased_seq: u64) {
     block.truncate(block.len() - "\r\n".len());
-    block.extend_from_slice(format!("Nats-Msg-Id:q2-{domain}{unreleased_seq}\r\n\r\n").as_bytes());
+    block.extend_from_slice(format!("Nats-Msg-Id:q2-{scope}{unreleased_seq}\r\n\r\n").as_bytes());
 }
 
-const RETAIN: &[u8] = b"Nmqtt-Ret";
 const ORIGIN: &[u8] = b"Nmqtt-Origin";
 
 /// Notes that a message was published with the retain flag.
@@ -123,8 +123,8 @@ impl<'a> WillHeaders<'a> {
         let mut block = Vec::new();
         headers::append(&mut block, Self::QOS, &[b'0' + self.qos]);
         headers::append(&mut block, Self::USER, self.user.as_bytes());
-        if let Some(Issued { user, signer, at }) = &self.issued {
-            headers::append(&mut block, Self::ISSUED, format!("{user} {signer} {at}").as_bytes());
+        if let Some(issued) = &self.issued {
+            headers::append(&mut block, Self::ISSUED, &json::compact(issued));
         }
         if self.retain {
             mark_retained(&mut block);
@@ -135,11 +135,7 @@ impl<'a> WillHeaders<'a> {
     pub(super) fn read(block: &'a [u8]) -> Option<Self> {
         let [digit @ b'0'..=b'2'] = headers::value(block, Self::QOS)? else { return None };
         let user = std::str::from_utf8(headers::value(block, Self::USER)?).ok()?;
-        let issued = headers::value(block, Self::ISSUED).and_then(|value| {
-            let mut words = std::str::from_utf8(value).ok()?.split(' ');
-            let (user, signer) = (words.next()?.to_owned(), words.next()?.to_owned());
-            Some(Issued { user, signer, at: words.next()?.parse().ok()? })
-        });
+        let issued = headers::value(block, Self::ISSUED).and_then(|it| json::from_slice(it).ok());
         Some(Self { qos: digit - b'0', retain: was_retained(block), user, issued })
     }
 }

@@ -5,7 +5,7 @@
 //! stream of sessions, and the last one to leave deletes the consumer. A marker counts only while its
 //! session's record has the subscription: a crash, or a takeover by upstream's server, leaves it behind.
 
-use super::api::{ApiError, Get, Message, kind, unless};
+use super::api::{ApiError, Get, Message, unless};
 use super::consumers;
 use super::delivery::outbox::{Outbox, Sink};
 use super::delivery::writer::Writer;
@@ -42,7 +42,7 @@ pub(super) async fn join(
     hash: &str,
 ) -> Result<(), ApiError> {
     let (api, marker) = (&sessions.api, marker(sessions, &config.durable_name, hash));
-    api.put((kind::STORE, ""), &marker, b"", wall_ms(&api.hub).to_string().as_bytes()).await?;
+    api.put(&marker, b"", wall_ms(&api.hub).to_string().as_bytes()).await?;
     consumers::create(api, MESSAGES.0, config).await
 }
 

@@ -195,9 +195,7 @@ async fn move_retained(api: &Api) -> Result<(), String> {
         match Decoder::default().decode::<Old>(&message.data) {
             Ok(Old { subject }) if is_of_a_topic(&subject) => {
                 let subject = format!("{}{subject}", RETAINED.1);
-                api.put((kind::STORE, ""), &subject, b"", &message.data)
-                    .await
-                    .map_err(|e| e.to_string())?;
+                api.put(&subject, b"", &message.data).await.map_err(|e| e.to_string())?;
                 moved += 1;
             }
             _ => api.warn(format_args!(
@@ -284,7 +282,7 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
         };
         let hash = short_hash(&id);
         let subject = format!("{}{domain}{hash}", SESSIONS.1);
-        api.put((kind::STORE_SESSION, &hash), &subject, b"", &record).await?;
+        api.put_once((kind::STORE_SESSION, &hash), &subject, b"", &record).await?;
         api.request::<Nothing>(kind::DELETE_STREAM, "STREAM.DELETE", &[name], &()).await?;
     }
     api.info(format_args!("Transfer of {} MQTT session streams done!", old.len()));

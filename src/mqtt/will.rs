@@ -8,17 +8,15 @@
 //! so a device that returns with a new client id replaces the will of its lost connection. That will
 //! would come late, and overwrite the device's "online".
 
-use super::api::{self, Api, ApiError, Get, kind, unless};
+use super::api::{self, Api, ApiError, Get, unless};
 use super::connection::Connection;
 use super::connection::ended::Ended;
 use super::connection::publish::{Cause, Message};
 use super::extras::{Extras, read_properties, write_properties};
-use super::names::{self, MESSAGES, RETAINED, SESSIONS, WillHeaders};
-use super::retained::Retained;
+use super::names::{self, SESSIONS, WillHeaders};
 use super::session::Session;
 use super::session::table::Sessions;
-use super::{all, wall_ms};
-use crate::auth::authenticator::Who;
+use super::wall_ms;
 use crate::broker::{Post, Posts};
 use crate::model::short_hash_of_bytes;
 use crate::wire::mqtt::topic::{self, WILL};
@@ -74,12 +72,7 @@ impl Connection {
             return Ok(None);
         }
         let subject = String::from_utf8_lossy(mapped.as_deref().unwrap_or(&subject));
-        let client = &self.inner.who.client;
-        // The name is checked against the configuration later, which lacks the users of a callout.
-        let user = match client.who() {
-            Who::User(name) if !client.is_by_callout() => name,
-            _ => String::new(),
-        };
+        let user = self.inner.who.client.configured_user();
         let (qos, retain, issued) = (will.qos, will.retain, self.inner.issued());
         let mut headers = WillHeaders { qos, retain, user: &user, issued }.block();
         write_properties(&mut headers, &will.properties);
@@ -90,7 +83,7 @@ impl Connection {
             session.hash.to_string()
         };
         let to = sessions.subject(&format!("{WILL}.{slot}.{subject}"));
-        let seq = api.put((kind::STORE, ""), &to, &headers, &will.payload).await?;
+        let seq = api.put(&to, &headers, &will.payload).await?;
         Ok(Some(Box::new(StoredWill { seq, delay: will.delay_s })))
     }
 }
@@ -101,12 +94,7 @@ async fn fetch(api: &Api, seq: u64) -> Result<Option<api::Message>, ApiError> {
 
 /// Without an answer, a live copy would be too late to trust.
 async fn is_still_stored(api: &Api, seq: u64) -> bool {
-    for _ in 0..3 {
-        if let Ok(found) = fetch(api, seq).await {
-            return found.is_some();
-        }
-    }
-    false
+    fetch(api, seq).await.is_ok_and(|found| found.is_some())
 }
 
 /// Removes the session's stored will, and publishes it first if it `is_due`.
@@ -135,10 +123,16 @@ pub(super) async fn end_stored(
     Ok(())
 }
 
-/// Whether the user who has left a will could publish to `subject` today.
-fn is_still_allowed(sessions: &Sessions, will: &WillHeaders<'_>, subject: &[u8]) -> bool {
+/// Whether the user who has left a will could publish this message today.
+fn is_still_allowed(sessions: &Sessions, will: &WillHeaders<'_>, message: &Message<'_>) -> bool {
+    let subject = message.subject;
     if let Some((operator, issued)) = sessions.ctx.operator.as_ref().zip(will.issued.as_ref()) {
-        return operator.stands_by(&sessions.api.account.name, issued);
+        return operator.would_let_publish(
+            &sessions.api.account.name,
+            issued,
+            subject,
+            message.size(),
+        );
     }
     // Without authentication a client may name any user.
     let users = &sessions.ctx.settings.load().mqtt.authenticator;
@@ -164,24 +158,18 @@ async fn publish_stored(
     let mut limits = max_payload.into_iter().chain(api.account.limits().payload);
     if !topic::to_subject(&topic).is_ok_and(|again| *again == *subject)
         || limits.any(|max| message.size() > max)
-        || !is_still_allowed(sessions, &will, subject)
+        || !is_still_allowed(sessions, &will, &message)
     {
         return Ok(());
     }
-    let headers = message.headers();
-    let retained = retain.then(|| Retained::of(&message, &api.server, user).headers(&topic));
-    let copies = [(RETAINED.1, retained), (MESSAGES.1, (qos > 0).then(|| headers.to_vec()))];
+    let [retained, kept] = message.copies(&topic, &api.server, user);
     let storing = retain.then(|| sessions.retained.backlog.begin());
-    // Both at once, since a returning device needs only two writes before it can publish.
-    let put = |prefix: &'static str, headers: Vec<u8>| async move {
-        (prefix, api.put((kind::STORE, ""), &format!("{prefix}{name}"), &headers, payload).await)
-    };
-    let puts: Vec<_> =
-        copies.into_iter().filter_map(|(prefix, headers)| Some(put(prefix, headers?))).collect();
-    for (prefix, outcome) in all(puts).await {
+    // Both at once, and without a repeat: a returning device needs only two writes before it can publish.
+    let copies: Vec<_> = retained.iter().chain(&kept).collect();
+    for (at, outcome) in api.put_all(&copies).await.into_iter().enumerate() {
         match outcome {
             Err(problem) if problem.is_temporary() => return Err(problem),
-            Ok(seq) if prefix == RETAINED.1 => storing.iter().for_each(|it| it.stored_at(seq)),
+            Ok(seq) if at == 0 => storing.iter().for_each(|it| it.stored_at(seq)),
             _ => {}
         }
     }
@@ -189,6 +177,7 @@ async fn publish_stored(
     if retain && !is_still_stored(api, stored.seq).await {
         return Ok(());
     }
+    let headers = message.headers();
     let (live, mut posts) = (message.live_headers(&headers, max_payload), Posts::default());
     let (account, to) = (&api.account, subject);
     posts.post_unmapped(&Post { account, to, subject, reply: b"", headers: &live, payload });

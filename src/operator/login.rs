@@ -16,6 +16,7 @@ use crate::base::limits::{
 use crate::base::long_step;
 use crate::base::secret::Secret;
 use crate::model::Rate;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -79,21 +80,28 @@ impl Member {
 }
 
 /// What says whether a user would still be admitted, without the secret of its JWT.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issued {
     /// The user's public key.
-    pub user: String,
+    user: String,
     /// The key that has signed its JWT.
-    pub signer: String,
+    signer: String,
     /// When it did, in Unix seconds.
-    pub at: i64,
+    at: i64,
+    /// What the template of a scoped signing key can use.
+    name: String,
+    tags: Vec<String>,
+    /// Whether the JWT has permissions, so that the account's default ones do not apply.
+    has_permissions: bool,
 }
 
 impl Issued {
     /// That of a user who has logged in.
     pub fn of(member: &Member) -> Option<Self> {
-        let user = claims::decode::<User>(&member.jwt).ok()?;
-        Some(Self { user: user.subject, signer: user.issuer, at: user.issued_at })
+        let Claims { subject: user, issuer: signer, issued_at: at, name, body, .. } =
+            claims::decode::<User>(&member.jwt).ok()?;
+        let has_permissions = body.limits.grants().to_options().is_some();
+        Some(Self { user, signer, at, name, tags: body.tags, has_permissions })
     }
 }
 
@@ -300,14 +308,34 @@ impl Operator {
         known.is_none_or(|known| !Arc::ptr_eq(&known, &member.account))
     }
 
-    /// Whether the account has not expired, and has withdrawn neither the user's JWT nor its signer.
-    pub fn stands_by(&self, account: &str, issued: &Issued) -> bool {
-        self.known(account).is_some_and(|known| {
-            let strict = self.trust.is_strict(&known.claims.issuer);
-            !self.has_expired(&known)
-                && known.claims.signing_key(&issued.signer, strict).is_some()
-                && !account::is_revoked(&known.claims.body.revocations, &issued.user, issued.at)
-        })
+    /// Whether today's claims of the account would let a user publish `size` bytes to `subject`, as far
+    /// as its own JWT did.
+    pub fn would_let_publish(
+        &self,
+        account: &str,
+        issued: &Issued,
+        subject: &[u8],
+        size: usize,
+    ) -> bool {
+        let Some(known) = self.known(account).filter(|known| !self.has_expired(known)) else {
+            return false;
+        };
+        let Issued { user, signer, at, name, tags, has_permissions } = issued.clone();
+        let body = User { tags, ..User::default() };
+        let user = Claims { subject: user, issuer: signer, name, body, ..Claims::default() };
+        let strict = self.trust.is_strict(&known.claims.issuer);
+        let Some(signer) = known.claims.signing_key(&user.issuer, strict) else { return false };
+        let scoped = signer.template.map(|scope| template::apply(&scope, &user, &known.claims));
+        let Ok(limits) = scoped.unwrap_or_else(|| Ok(Limits::default())) else { return false };
+        let permissions = match limits.grants().to_options() {
+            None if has_permissions => Ok(None),
+            None => known.default_permissions(self),
+            scoped => self.compile(&known, scoped, None),
+        };
+        let max_payload = limits.payload.and_then(|max| usize::try_from(max).ok());
+        !account::is_revoked(&known.claims.body.revocations, &user.subject, at)
+            && max_payload.is_none_or(|max| size <= max)
+            && permissions.is_ok_and(|all| all.is_none_or(|all| all.lets_client_publish(subject)))
     }
 
     /// Revalidates a connected user against its account's latest claims.

@@ -28,6 +28,7 @@ use crate::conn::settings::ListenerSettings;
 use crate::conn::{Context, Settings};
 use crate::logging::{LogError, LogOptions, Logger, Target};
 use crate::monitor::Monitor;
+use crate::mqtt::Mqtt;
 use crate::ocsp::StapleError;
 use crate::operator::resolver::FetchError;
 use crate::operator::{AccountError, Operator};
@@ -255,7 +256,7 @@ impl Server {
             start,
             start_wall_ns,
             monitor: Arc::new(monitor),
-            mqtt: Arc::default(),
+            mqtt: Mqtt::start(&ctx),
             env,
             log,
             ctx,

@@ -259,10 +259,17 @@ pub enum TraceRequest {
 
 /// A cheap pre-check for [`trace_request`], run on every message with headers.
 pub fn may_ask_for_trace(block: &[u8]) -> bool {
+    may_ask_for_trace_or(block, |_| false)
+}
+
+/// Like [`may_ask_for_trace`]; also true if the rest of the block from a line's start on `is_wanted`.
+#[inline]
+pub fn may_ask_for_trace_or(block: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> bool {
     memchr::memchr_iter(b'\n', block).any(|end| {
         let line = &block[end + 1..];
         line.starts_with(TRACE_DEST)
             || line.get(..TRACE_PARENT.len()).is_some_and(|k| k.eq_ignore_ascii_case(TRACE_PARENT))
+            || is_wanted(line)
     })
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 #[test]
 fn a_stored_will_obeys_the_claims_of_the_day_when_it_is_due() {
-    let [account, system, signer] = [Kind::Account; 3].map(Key::new);
+    let [account, system, signer, scoped] = [Kind::Account; 4].map(Key::new);
     let (operator, [revoked, other]) = (Key::new(Kind::Operator), [Kind::User; 2].map(Key::new));
     let own = operator.issue("operator", &operator.public, "");
     let config = |payload: i64, mut nats: Value| {
@@ -32,7 +32,17 @@ fn a_stored_will_obeys_the_claims_of_the_day_when_it_is_due() {
             format!(r#""bearer_token":true,"subs":-1,"payload":{payload},"issuer_account":"{of}""#);
         &*signer.issue("user", &user.public, &fields).leak()
     };
-    let broker = Broker::with("", &config(-1, json!({"signing_keys": [signer.public]})));
+    let scope = |allowed: &str| {
+        let template =
+            json!({"pub": {"allow": [allowed]}, "bearer_token": true, "subs": -1, "payload": -1});
+        json!({"kind": "user_scope", "key": scoped.public, "role": "device", "template": template})
+    };
+    let of_scope = |name: &str| {
+        let nats = json!({"type": "user", "version": 2, "issuer_account": account.public});
+        &*scoped.sign(json!({"sub": other.public, "name": name, "nats": nats})).leak()
+    };
+    let broker =
+        Broker::with("", &config(-1, json!({"signing_keys": [signer.public, scope("*")]})));
     let hello = |id: &str, jwt, len| {
         let will = Message::new(id, &"x".repeat(len), 0).with(&[long(WILL_DELAY, 600)]);
         Hello::new(id).user("", jwt).keep(600).will(will)
@@ -43,13 +53,21 @@ fn a_stored_will_obeys_the_claims_of_the_day_when_it_is_due() {
         ("revoked", jwt(&account, &revoked, -1), 1),
         ("unsigned", jwt(&signer, &other, -1), 1),
         ("large", allowed, 5001),
+        ("by_default", allowed, 1),
+        ("unnamed", of_scope("named"), 1),
+        ("named", of_scope("named"), 1),
         ("allowed", allowed, 5000),
     ];
     for (id, jwt, len) in wills {
         // A DISCONNECT that keeps the will.
         hello(id, jwt, len).connect(&broker).leave_with(&[4]);
     }
-    let withdrawn = config(5000, json!({"revocations": {&revoked.public: 4_000_000_000_u64}}));
+    let today = json!({
+        "revocations": {&revoked.public: 4_000_000_000_u64},
+        "default_permissions": {"pub": {"deny": ["by_default"]}},
+        "signing_keys": [scope("{{name()}}")],
+    });
+    let withdrawn = config(5000, today);
     broker.configure(&format!(
         "{JETSTREAM}mqtt {{ listen: 127.0.0.1:{} }}\n{withdrawn}",
         broker.mqtt
@@ -63,5 +81,5 @@ fn a_stored_will_obeys_the_claims_of_the_day_when_it_is_due() {
         // The end of its session makes a will due.
         Hello::new(id).user("", allowed).connect(&broker);
     }
-    assert_eq!(reader.next(published).subject, "allowed");
+    assert_eq!([0; 2].map(|_| reader.next(published).subject), ["named", "allowed"]);
 }

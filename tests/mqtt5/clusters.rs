@@ -1,28 +1,12 @@
 //! Sessions, wills and shared subscriptions across the servers of a cluster.
 
 use super::client::Hello;
-use super::{Broker, USERS};
+use super::{Broker, brokers};
 use nats_testkit::mqtt::packets::*;
-use nats_testkit::{JETSTREAM, cluster, eventually, eventually_after};
+use nats_testkit::{eventually, eventually_after};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
-
-fn brokers() -> Vec<Broker> {
-    let servers = cluster(
-        3,
-        &format!("{JETSTREAM}mqtt {{ listen: '127.0.0.1:-1', ack_wait: '1h' }}\n{USERS}"),
-    );
-    let broker = |server: nats_testkit::Server| {
-        let mqtt = server.get("/varz")["mqtt"]["port"].as_u64().unwrap().try_into().unwrap();
-        let broker = Broker { server, mqtt };
-        eventually("the streams are there", || {
-            (Hello::new("").answer(&broker).code == 0).then_some(())
-        });
-        broker
-    };
-    servers.into_iter().map(broker).collect()
-}
 
 /// Has n1 lead the only consumer, and n2 the streams, so that only the consumer fails with n1.
 /// Returns both servers, and the consumer's name in API subjects.
@@ -279,4 +263,30 @@ fn a_message_that_dies_with_its_streams_leader_goes_to_the_next_one() {
     brokers[0].signal(Signal::KILL);
     assert_eq!(writer.outcome(0x40).1, 0);
     reader.is_quiet();
+}
+
+#[test]
+fn a_death_amid_a_connect_a_subscribe_or_a_release_disconnects_nobody() {
+    let brokers = brokers();
+    let (mut nats, survivor) = (brokers[1].client("all"), &brokers[1]);
+    for stream in ["$MQTT_sess", "$MQTT_rmsgs", "$MQTT_qos2in"] {
+        nats.move_leader("STREAM", stream, "n1");
+    }
+    nats.move_leader("STREAM", "$MQTT_msgs", "n2");
+    let [mut reader, mut writer] = ["reader", "writer"].map(|id| survivor.device(id));
+    writer.send(&Message::new("b", "", 2).numbered(1).encode(true));
+    assert_eq!(writer.outcome(PUBREC), (1, 0));
+    let questions =
+        ["$JS.API.STREAM.MSG.*.$MQTT_sess", "$MQTT.sess.*", "$JS.API.STREAM.MSG.*.$MQTT_qos2in"];
+    let questions = questions.map(|subject| nats.subscribe(subject));
+    nats.flush();
+    brokers[0].signal(Signal::STOP);
+    std::thread::scope(|threads| {
+        threads.spawn(|| survivor.device("new").is_quiet());
+        threads.spawn(|| assert_eq!(reader.subscribe("a", 0), 0));
+        writer.send(&ack(PUBREL, 1));
+        questions.into_iter().for_each(|sid| drop(nats.next(sid)));
+        brokers[0].signal(Signal::KILL);
+        assert_eq!(writer.outcome(PUBCOMP), (1, 0));
+    });
 }

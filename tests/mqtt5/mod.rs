@@ -7,6 +7,7 @@ mod clusters;
 mod connections;
 mod domains;
 mod forgery;
+mod from_nats;
 mod messages;
 mod outages;
 mod qos2;
@@ -15,10 +16,11 @@ mod sessions;
 mod shared;
 mod statements;
 mod subscriptions;
+mod user_streams;
 mod window;
 
 use client::{Hello, Mqtt};
-use nats_testkit::{JETSTREAM, Server, eventually, free_port};
+use nats_testkit::{JETSTREAM, Server, cluster, eventually, free_port};
 use serde_json::{Value, json};
 use std::ops::{Deref, DerefMut};
 
@@ -77,6 +79,23 @@ impl Broker {
             (reader.drain().is_empty() != is_there).then_some(())
         });
     }
+}
+
+/// Three of them in a cluster.
+fn brokers() -> Vec<Broker> {
+    let servers = cluster(
+        3,
+        &format!("{JETSTREAM}mqtt {{ listen: '127.0.0.1:-1', ack_wait: '1h' }}\n{USERS}"),
+    );
+    let broker = |server: nats_testkit::Server| {
+        let mqtt = server.get("/varz")["mqtt"]["port"].as_u64().unwrap().try_into().unwrap();
+        let broker = Broker { server, mqtt };
+        eventually("the streams are there", || {
+            (Hello::new("").answer(&broker).code == 0).then_some(())
+        });
+        broker
+    };
+    servers.into_iter().map(broker).collect()
 }
 
 impl Deref for Broker {

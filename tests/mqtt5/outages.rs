@@ -164,3 +164,22 @@ fn a_recall_that_is_lost_is_repeated() {
     let (first, second) = (nats.next(naks), nats.next(naks));
     assert_eq!([first.body, second.body], [b"-NAK"; 2]);
 }
+
+#[test]
+fn a_pubrel_is_kept_until_the_ack_of_its_message_is_confirmed() {
+    let mappings = format!("mappings {{ '$JS.ACK.$MQTT_msgs.>': 'held.>' }}\n{USERS}");
+    let broker = Broker::with("ack_wait: '1h'", &mappings);
+    let (hello, mut nats) = (Hello::new("device").keep(600), broker.client("all"));
+    let (mut device, acks) = (hello.connect(&broker), nats.subscribe("held.>"));
+    nats.flush();
+    device.subscribe("a", 2);
+    broker.device("writer").publish("a", "once", 2);
+    device.take();
+    let mut next = || std::iter::repeat_with(|| nats.next(acks)).find(|it| !it.reply.is_empty());
+    assert_eq!(next().unwrap().subject, next().unwrap().subject);
+    assert_eq!(broker.state("$MQTT_out")["messages"], 1);
+    eventually("the PUBREL has gone", || {
+        nats.drain(acks).into_iter().for_each(|ack| nats.publish(&ack.reply, "", "", ""));
+        (broker.state("$MQTT_out")["messages"] == 0).then_some(())
+    });
+}

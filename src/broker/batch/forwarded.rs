@@ -2,6 +2,7 @@
 
 use super::{Batch, Publication, Publisher};
 use crate::base::text;
+use crate::broker::acknowledger::narrow;
 use crate::broker::delivery::OWN_SUBJECT;
 use crate::broker::endpoint::flag;
 use crate::broker::kind::Kind;
@@ -30,7 +31,7 @@ impl Batch {
             self.end_run();
             by.origin.clone_into(&mut self.origin);
         }
-        let result = self.look_up(by, key);
+        let result = narrow(self.look_up(by, key), publication.subject, publication.reply);
         if by.endpoint.flags() & flag::NOTICES != 0 && !own && !publication.reply.is_empty() {
             self.check_responders(by, publication, &result);
         }

@@ -13,6 +13,7 @@ use crate::base::limits::{
 use crate::base::tally::Held;
 use crate::base::tasks;
 use crate::base::{Clock, Mono};
+use crate::broker::acknowledger::narrow;
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
 use crate::broker::endpoint::Postponed;
@@ -211,7 +212,7 @@ impl Batch {
                     origin.clone_into(&mut self.origin);
                 }
                 let parts = item.parts(&posts.buffer);
-                let mut result = self.look_up(&by, parts.to);
+                let mut result = narrow(self.look_up(&by, parts.to), parts.to, parts.reply);
                 let publication = Publication {
                     subject: parts.subject,
                     reply: parts.reply,

@@ -19,6 +19,7 @@
 //! Timers, monitoring, reload and shutdown use [`Client`]. State that only the reader needs is in
 //! its `Session`, without a lock.
 
+mod asking;
 mod callout;
 mod connect;
 pub(crate) mod handshake;
@@ -32,10 +33,10 @@ mod rate;
 mod session;
 mod snapshot;
 mod trace;
-mod traced;
 
 pub use handshake::{serve, serve_console, serve_upgraded};
 pub(in crate::conn) use leaf::LeafLogin;
+pub use mqtt::Devices;
 pub(crate) use session::{Session as Identified, read_error};
 pub use snapshot::Snapshot;
 pub(super) use trace::traced_payload;

@@ -1,15 +1,17 @@
 //! The MQTT-specific parts of [`Client`].
 
 use super::Client;
+use crate::auth::authenticator::Who;
 use crate::auth::permissions::Checker;
 use crate::auth::users::ConnectionType;
 use crate::base::Mono;
 use crate::base::text::quote;
-use crate::broker::CloseReason;
+use crate::broker::{CloseReason, Post};
 use crate::conn::context::Context;
 use crate::conn::timers::{Due, Kind};
 use crate::wire::mqtt::Version;
 use crate::wire::mqtt::answer::{code, connack};
+use crate::wire::mqtt::wishes::Wishes;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,6 +19,14 @@ use std::time::Duration;
 
 /// Prefixes of the deliver subjects of MQTT consumers.
 const DELIVERIES: [&[u8]; 2] = [b"$MQTT.sub.", b"$MQTT.deliver.pubrel."];
+
+/// The part of the server that stores messages for MQTT clients.
+pub trait Devices: Send + Sync {
+    /// Stores a message that a NATS client is publishing with these wishes. It does not wait.
+    fn keep(self: Arc<Self>, from: &Arc<Client>, message: &Post<'_>, wishes: Wishes);
+}
+
+crate::base::debug_by_name!(Devices);
 
 /// What an MQTT client's CONNECT said.
 #[derive(Debug)]
@@ -36,6 +46,15 @@ impl Client {
 
     pub(crate) fn ctx(&self) -> &Arc<Context> {
         &self.ctx
+    }
+
+    /// The name by which the configuration may know the user; empty for other logins. It lacks the
+    /// users of a callout.
+    pub(crate) fn configured_user(&self) -> String {
+        match self.who() {
+            Who::User(name) if !self.is_by_callout() => name,
+            _ => String::new(),
+        }
     }
 
     /// Sets the client's address that an HTTP proxy passed on.

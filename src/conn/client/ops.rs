@@ -1,5 +1,6 @@
 //! Handles the operations of a client, except CONNECT.
 
+use super::asking::may_ask;
 use super::session::{Caller, Leaving, State};
 use crate::base::Mono;
 use crate::base::text::quote;
@@ -11,7 +12,7 @@ use crate::broker::{Batch, CloseReason, Matched, Post, Publication, Subscription
 use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
 use crate::conn::targets::Sent;
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
-use crate::wire::{headers, subject};
+use crate::wire::subject;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ impl Caller {
             self.error(batch, "Invalid Publish Subject");
         }
         let by = self.publisher(now);
-        if p.header_len.is_some_and(|len| headers::may_ask_for_trace(&p.payload[..len])) {
+        if p.header_len.is_some_and(|len| may_ask(&p.payload[..len])) {
             return self.publish_asking(state, batch, &by, data, &publication);
         }
         self.publish_plain(state, batch, &by, data, &publication);

@@ -72,7 +72,10 @@ impl Catalog {
     }
 
     /// The streams that may overlap one of these subjects, by name.
-    pub fn candidates(&self, subjects: &[String]) -> impl Iterator<Item = &Arc<StreamConfig>> {
+    pub fn candidates<'a>(
+        &'a self,
+        subjects: &[String],
+    ) -> impl Iterator<Item = &'a Arc<StreamConfig>> + use<'a> {
         let mut names = SortedSet::new();
         for stem in stems(subjects) {
             let longer =

@@ -124,6 +124,9 @@ fn mqtt_clients(monitor: &Monitor, text: &mut Text) {
     ] {
         text.counter(name, help, count);
     }
+    let refused = monitor.ctx.hub.stats.mqtt_refused.load(Ordering::Relaxed);
+    let help = "Messages from or for MQTT clients that a stream has refused.";
+    text.counter("nats_mqtt_refused_messages_total", help, refused);
 }
 
 /// Only the leader of each stream reports, so that a sum over the servers is right.

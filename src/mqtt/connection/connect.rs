@@ -111,7 +111,8 @@ impl Connection {
         let client = self.inner.who.client.clone();
         let ctx = client.ctx();
         let began = ctx.hub.env.clock().now();
-        let sessions = self.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
+        let account = client.account();
+        let sessions = self.mqtt.of(&account).sessions(ctx, &account).await.map_err(unable)?;
         if self.version == Version::V5 {
             sessions.listen_for_replies();
         }

@@ -12,7 +12,12 @@ use crate::mqtt::wall_ms;
 use crate::mqtt::will::StoredWill;
 use crate::wire::mqtt::{Disconnect, Malformed, Reason};
 use std::pin::pin;
-use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// A server that takes longer to answer may be dead, and must not delay each new connection for long.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 impl Connection {
     /// Handles a DISCONNECT.
@@ -60,7 +65,7 @@ impl Connection {
         self.say_why(ended);
         if is_stopping {
             // JetStream may have stopped already. The next server to open the session goes on.
-            return self.client.gone.notify_one();
+            return self.client.note_gone();
         }
         // Before anything is awaited, since no reload reaches the connection any more.
         let is_due =
@@ -75,21 +80,36 @@ impl Connection {
         if has_detached {
             sessions.left(&session.id);
         }
-        if is_replaced {
-            // The new connection may be on another server, whose writes take another way.
-            self.inner.who.hub.env.clock().timeout(TAKEOVER_MAX, self.client.settled()).await;
-            if has_detached && session.holder().is_none() {
-                sessions.tend_after(session, CLAIM_MAX);
+        sessions.api.hub.env.clock().timeout(TAKEOVER_MAX, self.await_arrival(&link)).await;
+        if is_replaced && has_detached && session.holder().is_none() {
+            sessions.tend_after(session, CLAIM_MAX);
+        }
+        {
+            let leaving = &mut session.lock().leaving;
+            if std::ptr::eq(leaving.as_ptr(), Arc::as_ptr(&self.client)) {
+                *leaving = Weak::new();
             }
         }
-        self.client.gone.notify_one();
+        self.client.note_gone();
         if is_due {
             self.allowance().admit(pin!(self.end_stored_will(&link, is_kept))).await;
         }
-        if is_replaced {
-            sessions.api.forget(&self.client);
-        } else if has_detached {
+        sessions.api.forget(&self.client);
+        if has_detached && !is_replaced {
             self.allowance().admit(pin!(sessions.tend(session))).await;
+        }
+    }
+
+    /// Waits until what the connection has published is in its streams and on the other servers of the
+    /// cluster. The client's next connection may be on one of those, and its messages take other ways.
+    async fn await_arrival(&mut self, Link { sessions, .. }: &Link) {
+        self.client.settled().await;
+        // The client has got no ack for what fails.
+        let _ = self.await_confirmations(|| false).await;
+        if !sessions.is_standalone && self.client.endpoint.stats.in_msgs.load(Ordering::Relaxed) > 0
+        {
+            let flushed = sessions.api.account.sublist.flush_routes();
+            sessions.api.hub.env.clock().timeout(ROUND_TRIP_MAX, flushed).await;
         }
     }
 
@@ -110,6 +130,7 @@ impl Connection {
             let keeps_will = state.will_delay_s().is_some_and(waits);
             state.will.take_if(|_| !keeps_will);
             (state.holder, state.left_ms) = (Weak::new(), Some(wall_ms(&api.hub)));
+            state.leaving = Arc::downgrade(&self.client);
             let live = std::mem::take(&mut state.live);
             for ack in state.outbox.give_back(|consumer| live.pulls.has(consumer), true) {
                 api.reject(&mut posts, &ack);

@@ -8,6 +8,7 @@
 //! connect.rs      CONNECT
 //! recall.rs       what a returning client has not acked, and lost deliveries
 //! publish.rs      PUBLISH
+//! unconfirmed.rs  messages that the user's own stream stores, until its ack
 //! unreleased.rs   messages with QoS 2, until their PUBREL
 //! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
 //! routes.rs       the NATS subscriptions and consumers behind them
@@ -24,6 +25,7 @@ pub(super) mod publish;
 mod recall;
 mod routes;
 mod subscribe;
+mod unconfirmed;
 mod unreleased;
 
 use super::delivery::receiver::{Link, Receiver};
@@ -55,6 +57,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
+use unconfirmed::Unconfirmed;
 use unreleased::Unreleased;
 
 /// Upper bound on the bytes of a PUBLISH besides its payload: the longest topic plus framing.
@@ -87,6 +90,8 @@ pub(super) struct Connection {
     aliases: SmallMap<u16, Arc<[u8]>>,
     /// `None` until the client uses QoS 2.
     unreleased: Option<Box<Unreleased>>,
+    /// `None` unless a stream of the user has yet to answer.
+    unconfirmed: Option<Box<Unconfirmed>>,
     /// The answer to a refused message. It waits for those to earlier messages.
     refusal: Option<Ack>,
     /// Whether a subscription may have the option "no local".
@@ -219,6 +224,7 @@ impl Connection {
             stored_will: None,
             aliases: SmallMap::default(),
             unreleased: None,
+            unconfirmed: None,
             refusal: None,
             has_no_local: false,
             last_reads: LAST_READS,
@@ -372,7 +378,7 @@ impl Connection {
     pub(super) fn send_posts(&mut self) {
         if let Some(link) = self.link.as_ref().filter(|_| !self.posts.is_empty()) {
             if !link.sessions.is_standalone && !self.client.is_settled() {
-                self.unanswered.get_or_insert_default().add(&self.posts);
+                self.unanswered.get_or_insert_default().add(&link.sessions.api, &self.posts);
             }
             link.sessions.api.send(self.posts.take());
         }
@@ -437,8 +443,7 @@ impl Connection {
     fn process(&mut self, data: &[u8], batch: &mut Batch) -> (usize, Option<Turn>) {
         let now = self.inner.who.hub.env.clock().now();
         batch.watch_congestion(&self.inner.who.hub);
-        let (mut used, mut outlet, mut acks) =
-            (0, Outlet { batch, messages: Vec::new(), now }, Vec::new());
+        let (mut used, mut outlet, mut acks) = (0, Outlet::new(batch, now), Vec::new());
         let mut done = self.packets(data, &mut used, &mut outlet, &mut acks);
         outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
         if !acks.is_empty() {
@@ -521,7 +526,9 @@ impl Connection {
                 }
             }
             *used += len;
-            if self.refusal.is_some() {
+            if self.refusal.is_some()
+                || self.unconfirmed.as_ref().is_some_and(|all| all.goes_singly())
+            {
                 return Ok(Some(Turn::Settle));
             }
             if outlet.batch.is_full() || outlet.messages.len() >= INPUT_PER_FLUSH {
@@ -597,12 +604,16 @@ impl Connection {
     fn is_settled(&self) -> bool {
         self.client.is_settled()
             && !self.client.is_withholding()
+            && !self.client.has_released()
             && !self.unreleased.as_ref().is_some_and(|all| all.is_releasing())
     }
 
     /// [`Self::settle`] as a turn of its own.
     async fn settle_admitted(&mut self) -> Result<(), Ended> {
-        self.allowance().admit(pin!(self.settle())).await
+        self.inner.who.client.set_handling(true);
+        let settled = self.allowance().admit(pin!(self.settle())).await;
+        self.inner.who.client.set_handling(false);
+        settled
     }
 
     /// Waits until the client's messages are stored, and sends the answers that wait for that.
@@ -622,18 +633,23 @@ impl Connection {
             link.sessions.api.settle(&self.client, copies.as_deref_mut()).await?;
         }
         drop(copies);
+        let endpoint = self.client.endpoint.clone();
+        self.await_confirmations(|| endpoint.closing().is_some()).await?;
         self.note_kept();
-        if self.client.endpoint.closing() != Some(CloseReason::DuplicateClientId) {
+        if endpoint.closing() != Some(CloseReason::DuplicateClientId) {
             self.replace_leftovers().await?;
         }
-        let mut answers = self.client.take_withheld();
-        answers.extend(self.refusal.take());
-        match self.client.endpoint.closing() {
-            None => self.client.send_acks(&answers),
-            // A store may have failed, so no release is completed.
-            Some(_) => self.unreleased = None,
+        let refusal = self.refusal.take();
+        if endpoint.closing().is_some() {
+            // A store may have failed, so the withheld answers stay, and no release is completed.
+            self.unreleased = None;
+            return Ok(());
         }
-        self.complete_releases().await
+        let mut answers = self.client.take_withheld();
+        answers.extend(refusal);
+        self.client.send_acks(&answers);
+        self.complete_releases().await?;
+        self.ack_released().await
     }
 
     #[inline]

@@ -5,12 +5,13 @@
 
 use super::Connection;
 use super::ended::Ended;
+use super::unconfirmed::Destination;
 use crate::base::Mono;
 use crate::base::limits::MQTT_ALIASES_MAX;
 use crate::base::text::quote;
 use crate::broker::cache::Scope;
 use crate::broker::{Batch, Post, Publication, Workspace};
-use crate::mqtt::api::{Stored, Then};
+use crate::mqtt::api::{Question, Stored, Then};
 use crate::mqtt::extras::Extras;
 use crate::mqtt::names::{self, MESSAGES, RETAINED};
 use crate::mqtt::retained::Retained;
@@ -34,7 +35,7 @@ pub(crate) struct Message<'a> {
     pub(crate) extras: &'a Extras,
 }
 
-impl Message<'_> {
+impl<'a> Message<'a> {
     /// The bytes of its payload and properties.
     pub(crate) fn size(&self) -> usize {
         self.payload.len() + self.extras.properties().bytes().len()
@@ -53,13 +54,30 @@ impl Message<'_> {
         block
     }
 
+    /// What the streams of retained messages and of messages with QoS 1 and 2 keep of it, if the
+    /// server stores it in the name of `user`.
+    pub(in crate::mqtt) fn copies(
+        &self,
+        topic: &[u8],
+        server: &str,
+        user: &str,
+    ) -> [Option<Question<'a>>; 2] {
+        let copy = |prefix: &str, headers| Question {
+            subject: [prefix.as_bytes(), self.subject].concat().into(),
+            headers,
+            payload: self.payload,
+        };
+        let retained = || copy(RETAINED.1, Retained::of(self, server, user).headers(topic).into());
+        [self.retain.then(retained), (self.qos > 0).then(|| copy(MESSAGES.1, self.headers()))]
+    }
+
     /// The headers of the live copy. It has plain ones too, if they fit into `max_payload`.
     #[inline]
-    pub(crate) fn live_headers<'a>(
+    pub(crate) fn live_headers<'b>(
         &self,
-        headers: &'a [u8],
+        headers: &'b [u8],
         max_payload: Option<usize>,
-    ) -> Cow<'a, [u8]> {
+    ) -> Cow<'b, [u8]> {
         let fits =
             |block: &[u8]| max_payload.is_none_or(|max| block.len() + self.payload.len() <= max);
         if self.extras.is_empty() {
@@ -89,6 +107,42 @@ pub(crate) struct Outlet<'a> {
     /// Their subjects, headers and payloads.
     pub(crate) messages: Vec<u8>,
     pub(crate) now: Mono,
+    /// The subject of the last message with QoS 1 or 2, and the user's stream for it.
+    last: (SmallVec<[u8; 64]>, Option<Destination>),
+}
+
+impl<'a> Outlet<'a> {
+    pub(crate) fn new(batch: &'a mut Batch, now: Mono) -> Self {
+        Self { batch, messages: Vec::new(), now, last: Default::default() }
+    }
+}
+
+/// Adds a message to those of a read, in the form of a `PUB`.
+#[inline]
+fn write<'a>(
+    messages: &'a mut Vec<u8>,
+    subject: &[u8],
+    reply: &[u8],
+    (headers, payload): (&[u8], &[u8]),
+) -> Publication<'a> {
+    let (mut header_digits, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
+    let header_size = header_digits.format(headers.len()).as_bytes();
+    let size = digits.format(headers.len() + payload.len()).as_bytes();
+    let at = messages.len();
+    messages.reserve(subject.len() + reply.len() + headers.len() + payload.len() + 32);
+    let mut add = |part: &[u8], end: &[u8]| {
+        let start = messages.len();
+        messages.extend_from_slice(part);
+        messages.extend_from_slice(end);
+        start..start + part.len()
+    };
+    let subject = add(subject, b" ");
+    let reply = if reply.is_empty() { 0..0 } else { add(reply, b" ") };
+    let (header_size, size) = (add(header_size, b" "), add(size, b"\r\n"));
+    let payload = add(headers, b"").start..add(payload, b"\r\n").end;
+    let [subject, reply, header_size, size, payload] =
+        [subject, reply, header_size, size, payload].map(|part| &messages[part]);
+    Publication { subject, reply, header_size, size, payload, at, canonical: true }
 }
 
 impl Connection {
@@ -143,30 +197,17 @@ impl Connection {
         cause: Cause,
     ) -> Result<(), Ended> {
         let Message { subject, qos, payload, .. } = *message;
-        let (Outlet { batch, messages, now }, max) = (outlet, self.max_payload());
+        let (Outlet { batch, messages, now, last }, max) = (outlet, self.max_payload());
         let headers = message.headers();
         let live = message.live_headers(&headers, max);
-        let size = live.len() + payload.len();
         self.check_payload(message.size(), live.len())?;
-        let reply = if message.extras.is_empty() || cause == Cause::Will {
+        let request = if message.extras.is_empty() || cause == Cause::Will {
             None
         } else {
-            self.reply_subject(message, *now)
+            self.add_request(message, *now)
         };
-        let reply = reply.as_ref().map_or(&b""[..], |reply| reply.as_bytes());
-        let (mut header_digits, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
-        let (header_size, size) =
-            (header_digits.format(live.len()).as_bytes(), digits.format(size).as_bytes());
-        let at = messages.len();
-        messages.reserve(subject.len() + live.len() + payload.len() + 32);
-        let gap: &[u8] = if reply.is_empty() { b"" } else { b" " };
-        let line = [subject, gap, reply, b" ", header_size, b" ", size, b"\r\n"];
-        line.iter().for_each(|part| messages.extend_from_slice(part));
-        let start = messages.len();
-        [&live, payload, b"\r\n"].iter().for_each(|part| messages.extend_from_slice(part));
-        let payload = &messages[start..messages.len() - 2];
-        let publication =
-            Publication { subject, reply, header_size, size, payload, at, canonical: true };
+        let reply = request.as_ref().map_or(&b""[..], |(_, reply)| reply.as_bytes());
+        let mut publication = write(messages, subject, reply, (&live, payload));
         let link = self.link.as_ref().filter(|_| message.retain);
         let storing = link.map(|link| link.sessions.retained.backlog.begin());
         let result = match batch.admit(&self.inner.who.publisher(*now), &publication) {
@@ -185,6 +226,20 @@ impl Connection {
         };
         let mapped = Message { subject: result.delivered_as(subject), ..*message };
         self.retain(&mapped, storing, cause, *now);
+        if let Some(link) = self.link.as_ref().filter(|_| qos > 0 && cause != Cause::Will) {
+            if *last.0 != *mapped.subject {
+                let destination = Destination::of(&link.sessions, mapped.subject, &result);
+                *last = (mapped.subject.into(), destination);
+            }
+            if let Some(destination) = &last.1
+                && let Some((reply, live)) =
+                    self.expect_confirmation(&mapped, &live, (cause, request), destination)
+            {
+                let at = publication.at;
+                messages.truncate(at);
+                publication = write(messages, subject, reply.as_bytes(), (live, payload));
+            }
+        }
         if qos > 0 {
             self.store(&mapped, headers, cause);
         }
@@ -192,14 +247,15 @@ impl Connection {
         Ok(())
     }
 
-    /// The subject on which NATS services answer a message with a response topic.
-    fn reply_subject(&self, message: &Message<'_>, now: Mono) -> Option<String> {
+    /// Notes a message with a response topic. Returns its number, and the subject on which NATS
+    /// services answer it.
+    fn add_request(&self, message: &Message<'_>, now: Mono) -> Option<(u64, String)> {
         let link = self.link.as_ref()?;
         let mut state = link.session.lock();
         let number = state
             .is_held_by(&self.client)
             .then(|| state.live.requests.add(message.extras, now))??;
-        Some(format!("{}{}.{number}", link.sessions.replies, link.session.hash))
+        Some((number, format!("{}{}.{number}", link.sessions.replies, link.session.hash)))
     }
 
     /// Stores a message for the consumers of subscriptions.
@@ -311,7 +367,7 @@ impl Connection {
         let hub = self.inner.who.hub.clone();
         let now = hub.env.clock().now();
         let published = Workspace::with(&hub, |_, batch| {
-            let mut outlet = Outlet { batch, messages: Vec::new(), now };
+            let mut outlet = Outlet::new(batch, now);
             let published = self.publish(&mut outlet, message, cause);
             outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
             published

@@ -10,6 +10,7 @@ use super::ended::Ended;
 use super::matches;
 use super::subscribe::Asked;
 use crate::base::limits::POSTS_MAX;
+use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
 use crate::mqtt::api::{Api, ApiError, Get, kind};
 use crate::mqtt::consumers::Durable;
@@ -112,9 +113,31 @@ impl Connection {
         Ok(())
     }
 
+    /// Acks the messages whose PUBRELs are stored, until their consumers have confirmed that. A PUBCOMP
+    /// removes the PUBREL, and then nothing else would keep a message from being sent again.
+    pub(super) async fn ack_released(&self) -> Result<(), Ended> {
+        let (released, endpoint) = (self.client.released(), &self.client.endpoint);
+        let Some(Link { sessions, session }) = self.link.as_ref().filter(|_| !released.is_empty())
+        else {
+            return Ok(());
+        };
+        // A client may have written the PUBREL, and the subscription may have ended.
+        let own: SortedSet<_> =
+            session.lock().consumers.values().map(|it| it.durable_name.clone()).collect();
+        let acks = released.iter().filter(|(name, _)| own.contains(name));
+        let acks = acks.map(|(name, seq)| ack_subject(MESSAGES.0, name, *seq, 1)).collect();
+        if sessions.api.acknowledge_surely(acks, || endpoint.closing().is_some()).await? {
+            self.client.forget_released(released.len());
+        }
+        Ok(())
+    }
+
     /// Fetches the deliveries that are missing before a gap in the outbox.
     pub(super) async fn recall_lost(&mut self) -> Result<(), Ended> {
-        self.allowance().admit(pin!(self.close_gap())).await
+        self.inner.who.client.set_handling(true);
+        let closed = self.allowance().admit(pin!(self.close_gap())).await;
+        self.inner.who.client.set_handling(false);
+        closed
     }
 
     async fn close_gap(&mut self) -> Result<(), Ended> {
@@ -260,16 +283,18 @@ impl Connection {
             // The others get their turn in the next round.
             for seq in seqs.into_iter().take(room) {
                 room -= 1;
-                api.reject(
-                    &mut posts,
-                    format!("$JS.ACK.{stream}.{name}.1.{seq}.{last}.0.0").as_bytes(),
-                );
+                api.reject(&mut posts, ack_subject(stream, name, seq, last).as_bytes());
             }
         }
         self.client.deliver_now(|delivery| delivery.outbox.expect(expected));
         api.send(posts);
         Ok(())
     }
+}
+
+/// Where a consumer takes the ack or NAK for its message with the sequence `seq`.
+fn ack_subject(stream: &str, consumer: &str, seq: u64, consumer_seq: u64) -> String {
+    format!("$JS.ACK.{stream}.{consumer}.1.{seq}.{consumer_seq}.0.0")
 }
 
 /// The consumers that a recall asks, each with its stream.

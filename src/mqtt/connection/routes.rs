@@ -173,7 +173,7 @@ impl Connection {
                 let config = Box::new(consumers::of_messages(sid, &name, &api.unique(), &like));
                 let created = consumers::create(api, MESSAGES.0, &config.full()).await;
                 created.map_err(|e| {
-                    if matches!(e, ApiError::Timeout { .. }) {
+                    if e.is_lost() {
                         consumers::discard(&link.sessions, config.durable_name.clone());
                     }
                     self.lacks_consumer(&format!("subscription on {subject:?}"), &e)

@@ -11,7 +11,6 @@ use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
 use crate::base::sorted::SortedSet;
 use crate::mqtt::all;
-use crate::mqtt::api::kind::STORE;
 use crate::mqtt::api::{ApiError, Get, Stored, Then, unless};
 use crate::mqtt::delivery::receiver::{Kept, Link};
 use crate::mqtt::extras::Extras;
@@ -27,6 +26,8 @@ pub(super) struct Unreleased {
     bytes: usize,
     /// Identifier and sequence of those that are published, and still in the stream.
     released: Vec<(u16, u64)>,
+    /// The sequences of those among them that the user's stream has refused.
+    refused: SortedSet<u64>,
     /// The identifiers of new messages for which the stream has an earlier one.
     displaced: SortedSet<u16>,
     /// The stream is known to have none from earlier connections.
@@ -72,6 +73,10 @@ impl Unreleased {
     /// Whether the PUBREL with this identifier waits for its PUBCOMP.
     pub(super) fn releases(&self, identifier: u16) -> bool {
         self.by_identifier.get(&identifier).is_some_and(|entry| entry.is_released)
+    }
+
+    pub(super) fn note_refusal(&mut self, seq: u64) {
+        self.refused.insert(seq);
     }
 
     fn take_copy(&mut self, identifier: u16) -> Option<Held> {
@@ -182,7 +187,7 @@ impl Connection {
             };
             let mut headers = unreleased(2 << 1 | u8::from(copy.retain), &copy.subject);
             copy.extras.write(&mut headers);
-            *seq = api.put((STORE, ""), &subject, &headers, &copy.payload).await?;
+            *seq = api.put(&subject, &headers, &copy.payload).await?;
             all.are_all = false;
         }
         Ok(())
@@ -258,7 +263,12 @@ impl Connection {
             let least = unreleased.by_identifier.len() + usize::from(!unreleased.are_all);
             state.unreleased = state.unreleased.saturating_sub(released.len()).max(least);
         }
-        let answer = |(identifier, _): &(u16, u64)| Ack::new(kind::PUBCOMP, *identifier);
+        let refused = std::mem::take(&mut unreleased.refused);
+        // A PUBCOMP has only this one code for a failure.
+        let answer = |(identifier, seq): &(u16, u64)| match refused.contains(seq) {
+            true => Ack::new(kind::PUBCOMP, *identifier).because(Reason::UNKNOWN_IDENTIFIER),
+            false => Ack::new(kind::PUBCOMP, *identifier),
+        };
         self.client.send_acks(&released.iter().map(answer).collect::<Vec<_>>());
         Ok(())
     }

@@ -165,7 +165,10 @@ impl Delivery<'_> {
         }
         let topic = topics.of(arrival.subject)?;
         let mut message = self.outgoing(route, topic, arrival, 0, Extras::live);
-        if !arrival.reply.is_empty() && !is_delivery && self.writer.peer.version == Version::V5 {
+        // A reserved reply subject is for the acknowledgement of a stream.
+        let is_request =
+            !arrival.reply.is_empty() && !is_delivery && !topic::is_reserved(arrival.reply);
+        if is_request && self.writer.peer.version == Version::V5 {
             self.add_response_topic(&mut message.extras, arrival.reply, by);
         }
         self.send_live(message)

@@ -1,11 +1,11 @@
 //! The output of an MQTT client: the endpoint that its subscriptions deliver to.
 
 use super::Delivery;
-use super::outbox::Source;
+use super::outbox::{Key, Source};
 use super::writer::{Peer, Writer};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
-use crate::base::sorted::SortedSet;
+use crate::base::sorted::SortedMap;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
@@ -13,6 +13,7 @@ use crate::mqtt::api::{Stored, Then};
 use crate::mqtt::names::{RELEASE, mark_home, release};
 use crate::mqtt::session::table::Sessions;
 use crate::mqtt::session::{Live, Session, State};
+use crate::mqtt::until;
 use crate::wire::mqtt::{Ack, Connect, Malformed, Reason, Version, answer, kind};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -34,8 +35,10 @@ pub(crate) struct Receiver {
     owed: AtomicU32,
     /// What became of its messages with QoS 2, until the reader takes it.
     kept: Mutex<Vec<(u16, Kept)>>,
-    /// The answers that wait until a retained message is in both of its streams, or one with QoS 2 has
-    /// replaced an earlier one.
+    /// The messages with QoS 2 that it has received, until their consumers have confirmed the acks.
+    released: Mutex<Vec<Key>>,
+    /// The answers that wait until a message is in all of its streams, or one with QoS 2 has replaced
+    /// an earlier one.
     withheld: Mutex<Option<Box<Withheld>>>,
     /// Whether a stream was unavailable for one of its messages.
     has_met_outage: AtomicBool,
@@ -43,15 +46,16 @@ pub(crate) struct Receiver {
     has_disconnected: AtomicBool,
     /// Whether messages wait behind lost deliveries, which the reader must recall.
     has_gap: AtomicBool,
-    /// Notified when the connection has let go of its session, and its will is published.
-    pub(crate) gone: Notify,
+    /// Whether the connection has let go of its session, and its messages and its will have arrived.
+    is_gone: AtomicBool,
+    has_gone: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Withheld {
     answers: Vec<Ack>,
-    /// The identifiers of the messages that were not retained.
-    refused: SortedSet<u16>,
+    /// Why messages were not retained or not stored in the user's stream, by their identifiers.
+    refused: SortedMap<u16, Reason>,
 }
 
 /// The session of a connection.
@@ -85,11 +89,13 @@ impl Receiver {
                 max_inflight: AtomicU16::new(0),
                 owed: AtomicU32::new(0),
                 kept: Mutex::new(Rank::Leaf, Vec::new()),
+                released: Mutex::new(Rank::Leaf, Vec::new()),
                 withheld: Mutex::new(Rank::Leaf, None),
                 has_met_outage: AtomicBool::new(false),
                 has_disconnected: AtomicBool::new(false),
                 has_gap: AtomicBool::new(false),
-                gone: Notify::new(),
+                is_gone: AtomicBool::new(false),
+                has_gone: Notify::new(),
             }
         })
     }
@@ -117,6 +123,35 @@ impl Receiver {
 
     pub(crate) fn has_disconnected(&self) -> bool {
         self.has_disconnected.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_gone(&self) {
+        self.is_gone.store(true, Ordering::SeqCst);
+        self.has_gone.notify_waiters();
+    }
+
+    /// Waits until another connection of the client can follow this one.
+    pub(crate) async fn gone(&self) {
+        until(&self.has_gone, || self.is_gone.load(Ordering::SeqCst)).await;
+    }
+
+    pub(crate) fn add_released(&self, message: Key) {
+        self.released.lock().push(message);
+        self.endpoint.wake();
+    }
+
+    pub(crate) fn has_released(&self) -> bool {
+        !self.released.lock().is_empty()
+    }
+
+    pub(crate) fn released(&self) -> Vec<Key> {
+        self.released.lock().clone()
+    }
+
+    /// Forgets the first of [`Self::released`].
+    pub(crate) fn forget_released(&self, count: usize) {
+        let mut released = self.released.lock();
+        *released = released.split_off(count);
     }
 
     pub(crate) fn note_outage(&self) {
@@ -216,9 +251,9 @@ impl Receiver {
     }
 
     /// Has the withheld PUBACK with this identifier tell of a failure.
-    pub(crate) fn refuse_withheld(&self, identifier: u16) {
+    pub(crate) fn refuse_withheld(&self, identifier: u16, reason: Reason) {
         if let Some(withheld) = &mut *self.withheld.lock() {
-            withheld.refused.insert(identifier);
+            withheld.refused.insert(identifier, reason);
         }
     }
 
@@ -226,10 +261,7 @@ impl Receiver {
     pub(crate) fn take_withheld(&self) -> Vec<Ack> {
         let Some(withheld) = self.withheld.lock().take() else { return Vec::new() };
         let Withheld { answers, refused } = *withheld;
-        let answer = |ack: Ack| match refused.contains(&ack.identifier) {
-            true => ack.because(Reason::QUOTA),
-            false => ack,
-        };
+        let answer = |ack: Ack| refused.get(&ack.identifier).map_or(ack, |why| ack.because(*why));
         answers.into_iter().map(answer).collect()
     }
 
@@ -245,21 +277,19 @@ impl Receiver {
 
     /// Waits until all messages of the client are stored. Only its reader may call this.
     pub(crate) async fn settled(&self) {
-        std::future::poll_fn(|cx| {
-            self.endpoint.set_reader(cx.waker());
-            if self.is_settled() { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        self.woken(|| self.is_settled()).await;
     }
 
     /// Waits until `is_done` or the client closes. Only its reader may call this.
     pub(crate) async fn until(&self, is_done: impl Fn() -> bool) {
+        self.woken(|| is_done() || self.endpoint.closing().is_some()).await;
+    }
+
+    /// Waits until `is_done`, which it asks whenever the reader is woken. Only that may call this.
+    pub(crate) async fn woken(&self, is_done: impl Fn() -> bool) {
         std::future::poll_fn(|cx| {
             self.endpoint.set_reader(cx.waker());
-            match is_done() || self.endpoint.closing().is_some() {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
-            }
+            if is_done() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }
@@ -310,6 +340,8 @@ impl Receiver {
         acks: &[Ack],
         posts: &mut Posts,
     ) -> Result<(), Malformed> {
+        // Only a connection that closes reads on before its acks are confirmed.
+        let is_early = self.endpoint.closing().is_some() && self.has_released();
         self.deliver(posts, |Delivery { session, outbox, writer, .. }| {
             for &Ack { kind, identifier, reason } in acks {
                 let is_wrong = |qos| (qos == 1) != (kind == kind::PUBACK);
@@ -319,7 +351,10 @@ impl Receiver {
                     return Err(Malformed::WrongAck(identifier));
                 }
                 if kind == kind::PUBCOMP {
-                    outbox.completed(identifier, writer);
+                    // The stored PUBREL keeps its message from being sent again, so it must outlast that.
+                    if !is_early {
+                        outbox.completed(identifier, writer);
+                    }
                 } else if kind == kind::PUBACK || reason.is_error() {
                     outbox.acked(identifier, writer);
                 } else if let Some(source) = outbox.received(identifier, writer) {

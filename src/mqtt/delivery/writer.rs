@@ -1,6 +1,6 @@
 //! Encodes the packets for one client, within the limits of its CONNECT.
 
-use super::outbox::{COUNTED_MAX, Sink};
+use super::outbox::{COUNTED_MAX, Key, Sink};
 use super::receiver::Receiver;
 use crate::base::Mono;
 use crate::base::limits::{INPUT_PER_FLUSH, MQTT_ALIASES_MAX};
@@ -189,6 +189,13 @@ impl Sink for Writer<'_> {
 
     fn ack(&mut self, subject: &[u8]) {
         self.api.acknowledge(self.posts, subject);
+    }
+
+    fn ack_surely(&mut self, message: &Key) {
+        // While a session stays with its connection, the outbox knows what is completed.
+        if self.lasts {
+            self.client.add_released(message.clone());
+        }
     }
 
     fn nak(&mut self, subject: &[u8]) {

@@ -188,7 +188,7 @@ impl Sessions {
     }
 
     async fn save_unacked(&self, session: &Session, client: &Receiver) {
-        client.gone.notified().await;
+        client.gone().await;
         {
             let mut state = session.lock();
             if state.outbox.identified().next().is_none() {

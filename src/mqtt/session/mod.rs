@@ -19,7 +19,7 @@ pub(super) mod table;
 pub(super) mod takeover;
 
 use super::Pace;
-use super::api::{Api, ApiError, kind};
+use super::api::{Api, ApiError, Get, kind, unless};
 use super::consumers::{self, Durable};
 use super::delivery::Routes;
 use super::delivery::outbox::Outbox;
@@ -66,6 +66,8 @@ pub(super) struct Session {
 pub(super) struct State {
     /// The connection that has the session.
     pub(super) holder: Weak<Receiver>,
+    /// The one that has let go of it, while its last messages are on their way.
+    pub(super) leaving: Weak<Receiver>,
     /// Whether its last client spoke MQTT 5.
     pub(super) is_v5: bool,
     /// How long the session outlives its connection.
@@ -160,6 +162,12 @@ impl Session {
         self.lock().holder.upgrade()
     }
 
+    /// The connection that a new one must wait for.
+    pub(super) fn last_connection(&self) -> Option<Arc<Receiver>> {
+        let state = self.lock();
+        state.holder.upgrade().or_else(|| state.leaving.upgrade())
+    }
+
     /// Writes the record, unless another server has written it since this one did or read it.
     pub(super) async fn save(&self, sessions: &Sessions) -> Result<(), Unsaved> {
         self.write(sessions, (kind::STORE_SESSION, &self.hash)).await
@@ -196,11 +204,28 @@ impl Session {
             0 => String::new(),
             seq => format!("NATS/1.0\r\nNats-Expected-Last-Subject-Sequence:{seq}\r\n\r\n"),
         };
-        let subject = sessions.subject(&self.hash);
-        let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
-        let seq = stored.map_err(|cause| Unsaved { id: self.id.to_string(), seq, cause })?;
+        let (subject, repeats) = (sessions.subject(&self.hash), api.repeats(about.0));
+        let unsaved = |cause| Unsaved { id: self.id.to_string(), seq, cause };
+        let written = loop {
+            match api.put_once(about, &subject, headers.as_bytes(), &record).await {
+                Err(problem) if repeats.follow(&problem).await => {}
+                outcome => break outcome.map_err(unsaved)?,
+            }
+            // The lost write may have taken effect, and so may one of another server.
+            let last = Get { last_by_subj: &subject, ..Get::default() };
+            match unless(api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE).map_err(unsaved)? {
+                Some(last) if last.seq != seq && last.data == record => {
+                    if about.0 == kind::STORE_SESSION {
+                        sessions.announce(&self.hash, last.seq);
+                    }
+                    break last.seq;
+                }
+                Some(last) if last.seq != seq => return Err(unsaved(ApiError::conflict())),
+                _ => {}
+            }
+        };
         let mut state = self.lock();
-        (state.record, state.foreign) = (seq, None);
+        (state.record, state.foreign) = (written, None);
         Ok(())
     }
 

@@ -15,16 +15,18 @@ use crate::broker::{
 };
 use crate::conn::context::Context;
 use crate::model::short_hash;
-use crate::mqtt::api::{Api, ApiError, Get, OURS, unless};
+use crate::mqtt::api::{Api, ApiError, Get, OURS, is_reply_of, kind, unless};
 use crate::mqtt::connection::ended::Ended;
 use crate::mqtt::connection::publish::Message;
 use crate::mqtt::consumers::DELETE;
 use crate::mqtt::delivery::receiver::Receiver;
 use crate::mqtt::extras::Extras;
+use crate::mqtt::hand_over::HandOvers;
 use crate::mqtt::holds::Holds;
 use crate::mqtt::names::{MESSAGES, RETAINED, SESSIONS, published_qos, was_retained};
 use crate::mqtt::retained::{Index, Retained};
 use crate::mqtt::streams::{self, Wanted};
+use crate::mqtt::user_streams::{Place, UserStreams};
 use crate::mqtt::{Pace, wall_ms};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::Reason;
@@ -50,6 +52,7 @@ pub(crate) struct Sessions {
     pub(crate) api: Api,
     pub(crate) retained: Index,
     pub(crate) holds: Holds,
+    pub(crate) user_streams: UserStreams,
     /// What the outboxes of sessions without a client hold.
     pub(crate) absent: Arc<Tally>,
     /// The consumers that are being deleted in the background.
@@ -136,9 +139,15 @@ impl Sessions {
         let is_standalone = domain.is_none()
             && [options.cluster.port, options.gateway.port, options.leafnode.port] == [0; 3]
             && options.leafnode.remotes.is_empty();
+        let is_single = jetstream.enabled && options.cluster.port == 0 && !jetstream.will_extend();
+        let place = match named {
+            Some(named) if *named != jetstream.domain || !jetstream.enabled => Place::Elsewhere,
+            _ if is_single => Place::Here,
+            _ => Place::Cluster,
+        };
         let replicas = streams::replicas(ctx.hub.env.net(), &options).await;
         let name = &account.name;
-        let place = domain.map(|domain| format!(" in domain {domain:?}")).unwrap_or_default();
+        let of_domain = domain.map(|domain| format!(" in domain {domain:?}")).unwrap_or_default();
         let server = short_hash(&ctx.info.load().server_name);
         let timeout = match mqtt.js_api_timeout {
             Duration::ZERO => DEFAULT_API_TIMEOUT,
@@ -148,12 +157,14 @@ impl Sessions {
             let service: Weak<dyn Service> = me.clone();
             let endpoint = service::endpoint(&ctx.hub, service);
             let domain = domain.map_or("", String::as_str);
-            let api = Api::new(&ctx.hub, account, endpoint, server, domain, timeout);
+            let hand_overs = HandOvers::new(token.clone());
+            let api = Api::new(&ctx.hub, account, endpoint, server, domain, hand_overs, timeout);
             Self {
                 ctx: ctx.clone(),
                 retained: Index::new(&api),
                 replies: format!("_INBOX.{}.", api.unique()),
                 holds: Holds::new(),
+                user_streams: UserStreams::new(place),
                 absent: Arc::default(),
                 discards: Arc::default(),
                 listens: Once::new(),
@@ -166,7 +177,7 @@ impl Sessions {
             }
         });
         new.api.info(format_args!(
-            "Creating MQTT streams/consumers with replicas {replicas} for account {name:?}{place}"
+            "Creating MQTT streams/consumers with replicas {replicas} for account {name:?}{of_domain}"
         ));
         let keeper: Weak<dyn Keeper> = Arc::<Self>::downgrade(&new) as _;
         account.set_keeper(keeper);
@@ -175,6 +186,10 @@ impl Sessions {
         let home = named.or(own).map(String::as_str);
         let opened = new.start(&Wanted { replicas, insists, domain: &new.domain, home }).await;
         opened.inspect_err(|_| new.stop())?;
+        if !is_standalone {
+            new.api.hand_overs.expect();
+            new.user_streams.await_known(&new.api).await;
+        }
         let sweeper = new.clone();
         new.spawn(async move { sweeper.retained.sweep_markers(&sweeper.api).await });
         let (keeper, watcher) = (new.clone(), new.clone());
@@ -377,6 +392,17 @@ impl Sessions {
         self.api.publish(&subject, b"", ack.to_string().as_bytes());
     }
 
+    /// Handles the answers of JetStream and of other servers.
+    fn answered(&self, arrivals: &[Arrival<'_>], posts: &mut Posts) {
+        for arrival in self.api.answered(arrivals, posts) {
+            if is_reply_of(kind::PUBLISH, arrival.to) {
+                self.user_streams.answered(arrival);
+            } else {
+                self.api.pong(arrival, posts);
+            }
+        }
+    }
+
     /// Hands a NATS service's answer to the client that has asked. Its subject ends with the hash
     /// of the session and the number of the request.
     fn replied(&self, arrival: &Arrival<'_>, posts: &mut Posts) -> Option<()> {
@@ -473,7 +499,7 @@ impl Service for Sessions {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
             match arrivals[0].sub.sid() {
-                ANSWERS => self.api.answered(arrivals, posts),
+                ANSWERS => self.answered(arrivals, posts),
                 // An imported notice is about the exporter's session with the same client id.
                 STORED_SESSIONS | TAKEOVERS if by.scope.account.id != self.api.account.id => {}
                 TAKEOVERS => {
@@ -486,6 +512,7 @@ impl Service for Sessions {
                 }
                 REPLIES => {
                     for arrival in arrivals {
+                        self.user_streams.answered(arrival);
                         self.replied(arrival, posts);
                     }
                 }

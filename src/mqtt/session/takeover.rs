@@ -28,13 +28,13 @@ impl Sessions {
     /// Ends the connection that has the session, and waits for that. Returns its label if it was of
     /// this server, and its client had not left.
     pub(crate) async fn replace_holder(&self, session: &Session) -> Option<String> {
-        let Some(before) = session.holder() else {
+        let Some(before) = session.last_connection() else {
             self.replace_remote_holder(session).await;
             return None;
         };
         let label = before.endpoint.label();
         let was_open = before.endpoint.close(CloseReason::DuplicateClientId);
-        self.api.hub.env.clock().timeout(TAKEOVER_MAX, before.gone.notified()).await;
+        self.api.hub.env.clock().timeout(TAKEOVER_MAX, before.gone()).await;
         (was_open && !before.has_disconnected()).then(|| {
             self.replaced(&session.id);
             label.to_string()
@@ -65,22 +65,24 @@ impl Sessions {
             let (session, seq) = (self.by_hash(hash)?, parse_u64(seq.as_bytes())?);
             // A request that comes late must not end a later connection.
             let is_meant = session.lock().record == seq;
-            session.holder().filter(|client| is_meant && self.close_for_remote(&session, client))
+            let client = session.last_connection().filter(|_| is_meant)?;
+            self.close_for_remote(&session, &client);
+            Some(client)
         };
         let Some(client) = closed() else { return self.api.answer(posts, request.reply) };
         let (sessions, reply) = (self.clone(), request.reply.to_vec());
         self.spawn(async move {
             let (api, mut posts) = (&sessions.api, Posts::default());
-            api.hub.env.clock().timeout(TAKEOVER_MAX, client.gone.notified()).await;
+            api.hub.env.clock().timeout(TAKEOVER_MAX, client.gone()).await;
             api.answer(&mut posts, &reply);
             api.send(posts);
         });
     }
 
-    /// Closes a client whose id has connected to another server. Returns whether it was open.
-    pub(super) fn close_for_remote(&self, session: &Session, client: &Receiver) -> bool {
+    /// Closes a client whose id has connected to another server, if it is open.
+    pub(super) fn close_for_remote(&self, session: &Session, client: &Receiver) {
         if client.endpoint.closing().is_some() {
-            return false;
+            return;
         }
         self.replaced(&session.id);
         self.api.warn(format_args!(
@@ -88,6 +90,6 @@ impl Sessions {
             client.endpoint.label(),
             session.id
         ));
-        client.endpoint.close(CloseReason::DuplicateClientId)
+        client.endpoint.close(CloseReason::DuplicateClientId);
     }
 }

@@ -10,6 +10,8 @@ pub const PREFIX: &str = "$MQTT.msgs.";
 
 /// The header that holds the QoS of a message published over MQTT.
 pub const PUBLISHED: &[u8] = b"Nmqtt-Pub";
+/// Has the value 1 in a message that was published as a retained one.
+pub const RETAIN: &[u8] = b"Nmqtt-Ret";
 /// How a block begins in which the server has written that header.
 pub const HEADER: &[u8] = b"NATS/1.0\r\nNmqtt-Pub:";
 /// Marks the copy of a republished message.
@@ -38,7 +40,7 @@ pub fn of_republished(target: &[u8], block: &[u8]) -> Option<(Vec<u8>, Vec<u8>)>
     }
     // The stream of copies would obey other headers, such as `Nats-Msg-Id`.
     let mut own = Vec::new();
-    for name in [PUBLISHED, b"Nmqtt-Ret", b"Nmqtt-Expires", b"Nmqtt-Props"] {
+    for name in [PUBLISHED, RETAIN, b"Nmqtt-Expires", b"Nmqtt-Props"] {
         headers::value(block, name)
             .into_iter()
             .for_each(|value| headers::append(&mut own, name, value));

@@ -36,6 +36,7 @@ pub mod subscribe;
 #[cfg(test)]
 mod tests;
 pub mod topic;
+pub mod wishes;
 
 pub use ack::Ack;
 pub use connect::{Connect, Refused, Will};

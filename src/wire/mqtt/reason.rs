@@ -11,6 +11,7 @@ impl Reason {
     pub const UNSPECIFIED: Self = Self(0x80);
     pub const MALFORMED: Self = Self(0x81);
     pub const PROTOCOL_ERROR: Self = Self(0x82);
+    pub const IMPLEMENTATION: Self = Self(0x83);
     pub const BAD_CLIENT_ID: Self = Self(0x85);
     pub const BAD_CREDENTIALS: Self = Self(0x86);
     pub const NOT_AUTHORIZED: Self = Self(0x87);

@@ -17,7 +17,7 @@ const SINGLE: &str = "Nats-Msg-Id Nats-Expected-Stream Nats-Expected-Last-Sequen
     Nats-Required-Api-Level Nats-Scheduler Nats-Schedule-Next Nats-Batch-Commit Nats-Trace-Hop \
     Nats-Trace-Origin-Account Nats-Request-Info KV-Operation Nmqtt-Pub Nmqtt-PubRel \
     Nmqtt-Subject Nmqtt-Mapped Nmqtt-RTopic Nmqtt-RFlags Nmqtt-ROrigin Nmqtt-RSource \
-    Accept-Encoding traceparent Uber-Trace-Id X-B3-Sampled Status Description";
+    Nmqtt-Retain Nmqtt-Confirm Accept-Encoding traceparent Uber-Trace-Id X-B3-Sampled Status Description";
 
 const VALUES: &str = r#"1 1 2 0 +1 1s never sub all purge eob PURGE DEL MaxAge snappy gzip true %s
     %a s0.a x.y %t {"S0":{"s0.a":"1"}} 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"#;

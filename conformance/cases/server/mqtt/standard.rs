@@ -1,6 +1,7 @@
 //! Where this server follows the standard of MQTT 3.1.1, and upstream does not.
 
 use crate::Cx;
+use crate::cases::js::Js;
 use crate::cases::mqtt::{Client, Hello, broker, broker_with, publish};
 use serde_json::json;
 
@@ -12,6 +13,8 @@ crate::cases! {
     better blanks_and_stars_are_ordinary => "mqtt-topic-characters",
     better wildcards_are_whole_levels => "mqtt-partial-wildcards",
     better republished_messages_keep_their_qos => "mqtt-republished",
+    better the_users_stream_is_asked_for_its_ack => "mqtt-user-stream",
+    better a_nats_client_publishes_with_a_qos => "mqtt-from-nats",
     better version_5_is_accepted => "mqtt-5",
 }
 
@@ -81,6 +84,32 @@ async fn republished_messages_keep_their_qos(cx: Cx) {
     for sub in &mut subs {
         sub.message("stored/1", "second").await;
     }
+}
+
+async fn the_users_stream_is_asked_for_its_ack(cx: Cx) {
+    let server = broker(&cx, "").await;
+    let nats = server.client().await;
+    let stream = json!({"name": "RAW", "subjects": ["raw.>"]});
+    nats.request("$JS.API.STREAM.CREATE.RAW", stream.to_string().into()).await.unwrap();
+    let mut raw = Js::new(&server).await.raw;
+    raw.send("SUB raw.1 2\r\n").await;
+    raw.flush().await;
+    Client::connect(&server, "pub").await.publish(1, "raw/1", "first").await;
+    assert_eq!(raw.read_msg().await.reply.is_none(), cx.on_upstream());
+}
+
+async fn a_nats_client_publishes_with_a_qos(cx: Cx) {
+    let server = broker(&cx, "").await;
+    let mut sub = Client::connect(&server, "sub").await;
+    sub.subscribe(&[("cmd", 1)]).await;
+    let (nats, mut headers) = (server.client().await, async_nats::HeaderMap::new());
+    headers.insert("Nmqtt-Pub", "1");
+    nats.publish_with_headers("cmd", headers, "first".into()).await.unwrap();
+    if !cx.on_upstream() {
+        assert_eq!(sub.message("cmd", "first").await.qos, 1);
+    }
+    nats.publish("cmd", "second".into()).await.unwrap();
+    sub.message("cmd", "second").await;
 }
 
 async fn blanks_and_stars_are_ordinary(cx: Cx) {

@@ -26,7 +26,7 @@ use crate::base::tasks;
 use crate::base::turns::{Pushed, Turns};
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
-use crate::broker::{Arrival, Endpoint, Line, Post, Posts, Service, service};
+use crate::broker::{Acknowledger, Arrival, Endpoint, Line, Post, Posts, Service, service};
 use crate::jetstream::api;
 use crate::jetstream::assets::Assets;
 use crate::jetstream::common::request::Request;
@@ -37,7 +37,6 @@ use crate::jetstream::meta::Cluster;
 use crate::jetstream::plan::table::Table;
 use crate::model::Time;
 use crate::raft::log::LogError;
-use crate::wire::subject;
 use control::Control;
 use std::sync::{Arc, Weak};
 
@@ -121,11 +120,14 @@ impl service::ClusterStreams for ClusterApi {
         self.node.route_closed(server_name);
     }
 
-    fn acknowledge(&self, account: &str, to: &[u8]) -> bool {
-        let configs = self.node.table().configs(account);
-        configs.candidates(&[String::from_utf8_lossy(to).into_owned()]).any(|config| {
-            !config.no_ack && config.subjects.iter().any(|own| subject::matches(to, own.as_bytes()))
-        })
+    fn acknowledger(&self, account: &str, to: &[u8]) -> Option<Acknowledger> {
+        let (configs, options) = (self.node.table().configs(account), self.ctx.options.load());
+        let mut candidates = configs.candidates(&[String::from_utf8_lossy(to).into_owned()]);
+        candidates.find_map(|config| Acknowledger::of(config, &options.domain, to))
+    }
+
+    fn are_known(&self) -> bool {
+        self.node.is_live()
     }
 
     fn hold(&self, request: &Post<'_>) -> bool {

@@ -67,7 +67,7 @@ use crate::base::disk::DiskUse;
 use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES, RESERVED_SUBJECT_BYTES};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Hears, Post, Posts, Service};
+use crate::broker::{Acknowledger, Arrival, Hears, Post, Posts, Service};
 use crate::jetstream::common::footprint::Footprint;
 use crate::jetstream::common::policy::Policy;
 use crate::jetstream::errors::{self, ApiError};
@@ -218,8 +218,8 @@ impl Service for Stream {
         true
     }
 
-    fn acknowledges(&self) -> bool {
-        !self.config().no_ack
+    fn acknowledger(&self, to: &[u8]) -> Option<Acknowledger> {
+        Acknowledger::of(&self.config.load(), &self.ctx.options.load().domain, to)
     }
 }
 

@@ -49,6 +49,8 @@ pub(crate) trait Sink {
     fn release(&mut self, identifier: u16);
     /// Tells a consumer that its delivery with this ack subject is done.
     fn ack(&mut self, subject: &[u8]);
+    /// Has the message's consumer confirm its ack, before the client's next packet is read.
+    fn ack_surely(&mut self, message: &Key);
     /// Has a consumer repeat its delivery with this ack subject.
     fn nak(&mut self, subject: &[u8]);
 }
@@ -289,6 +291,7 @@ impl Outbox {
         tables.release(identifier);
         if let Source::Consumer { key, .. } = &source {
             tables.supersede(key.clone(), identifier, sink);
+            sink.ack_surely(key);
         }
         Some(source)
     }
@@ -323,6 +326,10 @@ impl Outbox {
             tables.last_sent_release = tables.last_sent_release.max(number);
         }
         let is_known = tables.releases.get(&identifier).is_some_and(|one| one.message.is_some());
+        if let Some(key) = message.as_ref().filter(|_| !is_known || self.is_returning) {
+            // The connection that got its PUBREC may have ended before that.
+            sink.ack_surely(key);
+        }
         if let Some(key) = message.filter(|_| !is_known) {
             tables.supersede(key, identifier, sink);
         }

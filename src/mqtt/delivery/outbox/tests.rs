@@ -62,6 +62,8 @@ impl Sink for Model {
         self.acked.push(seq(subject));
     }
 
+    fn ack_surely(&mut self, _: &Key) {}
+
     fn nak(&mut self, subject: &[u8]) {
         self.again.push_back(seq(subject));
     }
@@ -154,6 +156,8 @@ impl Sink for Recorder {
     fn ack(&mut self, subject: &[u8]) {
         self.acks.push(subject.to_vec());
     }
+
+    fn ack_surely(&mut self, _: &Key) {}
 
     fn nak(&mut self, _: &[u8]) {}
 }

@@ -1,20 +1,31 @@
 //! The JetStream API client through which MQTT persists all its state.
+//!
+//! ```text
+//! mod.rs      the requests, and their reply subjects
+//! asking.rs   how long they wait for answers, and when they are repeated
+//! stores.rs   the writes of clients' messages
+//! error.rs    why they fail
+//! ```
 
-pub(super) use super::api_error::{ApiError, unless};
-use super::delivery::receiver::{Kept, Receiver};
-use super::hand_over::{HandOvers, Unanswered};
-use super::names::{MESSAGES, RETAINED, is_name};
-use super::retained::Storing;
-use super::session::takeover::TAKEOVER_MAX;
+mod asking;
+mod error;
+mod stores;
+
+pub(super) use asking::{LOOK_INTERVAL, Question};
+pub(super) use error::{ApiError, unless};
+pub(super) use stores::{Stored, Then};
+
+use super::hand_over::HandOvers;
+use super::names::{MESSAGES, is_name};
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::base::text::{go_duration, parse_u64};
-use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hub, Post, Posts, service};
+use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, service};
 use crate::wire::headers;
 use crate::wire::json::Decoder;
+use crate::wire::mqtt::domain;
 use crate::wire::mqtt::topic::RESERVED;
-use crate::wire::mqtt::{Ack, Reason, Version, domain, kind as packet};
 use data_encoding::BASE64;
 use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
@@ -32,13 +43,6 @@ const REQUESTS_MAX: usize = 256;
 /// A server creates one consumer at a time, with a sync. More requests would time out on a slow disk.
 const CREATIONS_MAX: usize = 32;
 
-/// How long a get or deletion is repeated that meets an election, and the pause before that.
-const REPEATS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(50));
-
-/// Writes to streams with replicas wait for so many timeouts, since a leader that dies silently takes
-/// about one to be replaced. They look for a new leader at this interval.
-const FAILOVER: (u32, Duration) = (3, Duration::from_millis(50));
-
 /// Begins the last token of reply subjects. Those of upstream's servers have no hyphen.
 pub(super) const OURS: &str = "rs-";
 
@@ -54,12 +58,15 @@ pub(super) mod kind {
     pub(in super::super) const CREATE_CONSUMER: &str = "CC";
     pub(in super::super) const DELETE_CONSUMER: &str = "CD";
     pub(in super::super) const CONSUMER_INFO: &str = "CI";
+    pub(in super::super) const ACK: &str = "AK";
     pub(in super::super) const PING: &str = "PI";
     pub(in super::super) const TAKE_OVER: &str = "TO";
     pub(in super::super) const STORE: &str = "MS";
     pub(in super::super) const GET: &str = "ML";
     pub(in super::super) const DELETE: &str = "MD";
     pub(in super::super) const STORE_SESSION: &str = "SP";
+    /// A client's message, which a stream of the user acknowledges.
+    pub(in super::super) const PUBLISH: &str = "US";
     /// Any request whose response is ignored.
     pub(in super::super) const UNREAD: &str = "NR";
 }
@@ -84,7 +91,7 @@ pub(super) struct Api {
     prefix: String,
     /// The domain of the streams, once it is certain. Reply subjects then name it.
     pub(super) home: OnceLock<String>,
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// The random prefix of a reply subject's last token, so that clients cannot forge answers.
     secret: String,
     next: AtomicU64,
@@ -103,46 +110,6 @@ pub(super) struct Api {
 enum Waiting {
     Request(oneshot::Sender<Vec<u8>>),
     Stored(Stored),
-}
-
-/// A client's message that awaits the stream's ack, and the step that follows.
-#[derive(Debug)]
-pub(super) struct Stored {
-    pub(super) client: Arc<Receiver>,
-    pub(super) then: Then,
-}
-
-/// The step that follows once a message is stored.
-#[derive(Debug)]
-pub(super) enum Then {
-    Nothing,
-    /// Send this PUBACK to the client.
-    Answer(Ack),
-    /// The message is an unreleased one with this identifier. Send its PUBREC.
-    Receive(u16),
-    /// Publish an ack to this subject.
-    Acknowledge(Box<[u8]>),
-    /// The message is a retained one. A failure is logged, and told in the PUBACK with this
-    /// identifier, unless that is 0.
-    Retained(Storing, u16),
-}
-
-/// Consecutive stored messages of one client, whose answers leave in one write.
-#[derive(Default)]
-struct Settled {
-    client: Option<Arc<Receiver>>,
-    count: u32,
-    answers: Vec<Ack>,
-    kept: Vec<(u16, Kept)>,
-}
-
-impl Settled {
-    fn flush(&mut self) {
-        let Self { client, count, answers, kept } = std::mem::take(self);
-        if let Some(client) = client {
-            client.paid(count, &answers, &kept);
-        }
-    }
 }
 
 /// A stored message as the API describes it.
@@ -204,6 +171,7 @@ impl Api {
         endpoint: Arc<Endpoint>,
         server: String,
         domain: &str,
+        hand_overs: HandOvers,
         timeout: Duration,
     ) -> Self {
         let prefix = match domain {
@@ -224,7 +192,7 @@ impl Api {
             permits: Semaphore::new(REQUESTS_MAX),
             writes: Semaphore::new(REQUESTS_MAX),
             creations: Semaphore::new(CREATIONS_MAX),
-            hand_overs: HandOvers::default(),
+            hand_overs,
         }
     }
 
@@ -247,6 +215,11 @@ impl Api {
         if self.account.may_log(&self.hub) {
             self.hub.log.error(line);
         }
+    }
+
+    /// Counts a message that a stream has refused for good.
+    pub(super) fn count_refusal(&self) {
+        self.hub.stats.mqtt_refused.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The prefix of all reply subjects.
@@ -346,187 +319,10 @@ impl Api {
     }
 
     /// Answers a [ping](Self::ping).
-    fn pong(&self, arrival: &Arrival<'_>, posts: &mut Posts) {
+    pub(super) fn pong(&self, arrival: &Arrival<'_>, posts: &mut Posts) {
         if is_reply_of(kind::PING, arrival.reply) && is_reply_of(kind::PING, arrival.to) {
             self.answer(posts, arrival.reply);
         }
-    }
-
-    /// Posts a client's message to a stream. The client's reader waits for the stream's ack.
-    pub(super) fn store(
-        &self,
-        posts: &mut Posts,
-        subject: &[u8],
-        headers: &[u8],
-        payload: &[u8],
-        stored: Stored,
-    ) {
-        stored.client.expect_ack();
-        let (reply, number) = self.reply(kind::STORE, "");
-        posts.post(&self.post(subject, &reply, headers, payload));
-        self.waiting.lock().insert(number, Waiting::Stored(stored));
-    }
-
-    /// Drops a client's pending stores.
-    pub(super) fn forget(&self, client: &Arc<Receiver>) {
-        if client.is_settled() {
-            return;
-        }
-        let of_client = |waiting: &Waiting| {
-            long_step::count(1);
-            matches!(waiting, Waiting::Stored(stored) if Arc::ptr_eq(&stored.client, client))
-        };
-        let forgotten: Vec<_> =
-            self.waiting.lock().extract_if(|_, waiting| of_client(waiting)).collect();
-        client.paid(forgotten.len() as u32, &[], &[]);
-    }
-
-    /// Handles API responses and the acks of stored messages.
-    pub(super) fn answered(&self, arrivals: &[Arrival<'_>], posts: &mut Posts) {
-        let mut settled = Settled::default();
-        for arrival in arrivals {
-            match self.claim(arrival.to) {
-                // The client may have left.
-                Some(Waiting::Request(sender)) => drop(sender.send(arrival.payload.to_vec())),
-                Some(Waiting::Stored(stored)) => {
-                    self.stored(stored, arrival.payload, &mut settled, posts)
-                }
-                None => self.pong(arrival, posts),
-            }
-        }
-        settled.flush();
-    }
-
-    fn stored(&self, stored: Stored, answer: &[u8], settled: &mut Settled, posts: &mut Posts) {
-        let Stored { client, then } = stored;
-        let outcome = sequence(answer);
-        let kept = match &outcome {
-            Ok(seq) => Kept::At(*seq),
-            Err(e) if e.is_repeated() => Kept::Before,
-            Err(_) => Kept::Not,
-        };
-        if let (Kept::At(seq), Then::Retained(storing, _)) = (kept, &then) {
-            storing.stored_at(seq);
-        }
-        let failure = outcome.err().filter(|_| kept == Kept::Not);
-        if failure.as_ref().is_some_and(ApiError::is_temporary) {
-            client.note_outage();
-        }
-        if failure.is_some()
-            || settled.client.as_ref().is_some_and(|last| !Arc::ptr_eq(last, &client))
-        {
-            settled.flush();
-        }
-        let mut reason = Reason::SUCCESS;
-        match (&failure, &then) {
-            (None, _) => {}
-            (Some(e), Then::Retained(storing, identifier)) => {
-                client.log_error(
-                    &self.account,
-                    &format!(
-                        "unable to store retained message for account {:?}, subject {:?}: {e}",
-                        self.account.name, storing.subject
-                    ),
-                );
-                client.refuse_withheld(*identifier);
-            }
-            (Some(e), Then::Answer(_) | Then::Receive(_))
-                if client.peer().version == Version::V5 =>
-            {
-                client.log_error(&self.account, &format!("unable to store message: {e}"));
-                reason = Reason::QUOTA;
-            }
-            (Some(e), _) => client.fail(&self.account, &e.to_string()),
-        }
-        // After a failure that closes the client, an ack would overtake the missing one.
-        let is_open = client.endpoint.closing() != Some(CloseReason::ProtocolViolation);
-        match then {
-            Then::Answer(_) | Then::Receive(_) if !is_open => {}
-            _ if failure.is_some() && !reason.is_error() => {}
-            Then::Nothing | Then::Retained(..) => {}
-            Then::Answer(ack) => settled.answers.push(ack.because(reason)),
-            Then::Receive(identifier) => {
-                if kept == Kept::Before {
-                    // The reader may have to replace the earlier message before the PUBREC.
-                    client.withhold();
-                }
-                settled.kept.push((identifier, kept));
-                settled.answers.push(Ack::new(packet::PUBREC, identifier).because(reason));
-            }
-            Then::Acknowledge(subject) => self.acknowledge(posts, &subject),
-        }
-        settled.client = Some(client);
-        settled.count += 1;
-    }
-
-    /// Sends a request and waits for its answer.
-    async fn ask(
-        &self,
-        kind: &'static str,
-        about: &str,
-        subject: &str,
-        headers: &[u8],
-        payload: &[u8],
-    ) -> Result<Vec<u8>, ApiError> {
-        // The copies of a will must not wait, or its device could return and publish first.
-        let is_copy = subject.starts_with(MESSAGES.1) || subject.starts_with(RETAINED.1);
-        let is_write = matches!(kind, kind::STORE | kind::STORE_SESSION);
-        let permits = if is_write { &self.writes } else { &self.permits };
-        // A takeover does not ask JetStream, and must not hold up those who do if its server is frozen.
-        let is_takeover = kind == kind::TAKE_OVER;
-        let permit = if is_copy || is_takeover { None } else { Some(permits.acquire().await) };
-        if is_write && !is_copy {
-            let is_held = || self.hand_overs.holds(&self.account, [subject.as_bytes()].into_iter());
-            self.hand_overs.pass(self.hub.env.clock(), is_held).await;
-        }
-        let (reply, number) = self.reply(kind, about);
-        let (sender, answer) = oneshot::channel();
-        self.waiting.lock().insert(number, Waiting::Request(sender));
-        service::publish(&self.hub, &self.endpoint, |posts| {
-            posts.post(&self.post(subject.as_bytes(), &reply, headers, payload));
-        });
-        let timeout = if is_takeover { TAKEOVER_MAX } else { self.timeout };
-        let answer = self.hub.env.clock().timeout(timeout, answer).await;
-        drop(permit);
-        if let Some(Ok(answer)) = answer {
-            return Ok(answer);
-        }
-        self.waiting.lock().remove(&number);
-        Err(timed_out(timeout, kind, subject))
-    }
-
-    /// Waits until the streams have acked all of the client's messages. With `copies`, a new leader
-    /// gets those that its predecessor has left unanswered.
-    pub(super) async fn settle(
-        &self,
-        client: &Arc<Receiver>,
-        mut copies: Option<&mut Unanswered>,
-    ) -> Result<(), ApiError> {
-        let (timeout, interval) = match copies {
-            Some(_) => (self.timeout.saturating_mul(FAILOVER.0), FAILOVER.1),
-            None => (self.timeout, self.timeout),
-        };
-        let clock = self.hub.env.clock();
-        let end = clock.now().after(timeout);
-        while clock.timeout(interval, client.until(|| client.is_settled())).await.is_none() {
-            let Some(copies) = copies.as_mut().filter(|_| clock.now() < end) else {
-                self.forget(client);
-                return Err(timed_out(timeout, kind::STORE, MESSAGES.1));
-            };
-            let is_awaited = |reply: &[u8]| {
-                self.number(reply).is_some_and(|number| self.waiting.lock().contains_key(&number))
-            };
-            self.send(copies.for_new_leaders(is_awaited));
-        }
-        Ok(())
-    }
-
-    /// Like [`Self::settle`], for a client that is closed. Returns whether the streams were available.
-    pub(super) async fn settle_closed(&self, client: &Arc<Receiver>) -> bool {
-        let is_settled =
-            self.hub.env.clock().timeout(self.timeout, client.settled()).await.is_some();
-        self.forget(client);
-        is_settled && !client.has_met_outage()
     }
 
     /// The subject of a request: `$JS.API.`, the operation, and the names of a stream and a
@@ -540,7 +336,7 @@ impl Api {
         })
     }
 
-    /// Sends an API request.
+    /// Sends an API request. One that does no harm twice is repeated over a failover.
     pub(super) async fn request<T: DeserializeOwned + Default>(
         &self,
         kind: &'static str,
@@ -548,27 +344,20 @@ impl Api {
         names: &[&str],
         body: &impl Serialize,
     ) -> Result<T, ApiError> {
-        self.request_to(kind, &self.subject(operation, names)?, b"", body).await
+        let (subject, body) = (self.subject(operation, names)?, encode(body));
+        read(&self.ask_until(self.repeats(kind), kind, &subject, b"", &body).await?)
     }
 
-    async fn request_to<T: DeserializeOwned + Default>(
+    /// Deletes something by a name that its successor would have too. A late repeat could hit that.
+    pub(super) async fn delete_by_name(
         &self,
         kind: &'static str,
-        subject: &str,
-        headers: &[u8],
+        operation: &'static str,
+        names: &[&str],
         body: &impl Serialize,
-    ) -> Result<T, ApiError> {
-        let (body, clock) = (encode(body), self.hub.env.clock());
-        let end = clock.now().after(REPEATS.0);
-        loop {
-            let answer = self.ask(kind, "", subject, headers, &body).await?;
-            let may_repeat = || matches!(kind, kind::GET | kind::DELETE) && clock.now() < end;
-            match read(&answer) {
-                Err(problem) if problem.is(ApiError::UNAVAILABLE) && may_repeat() => {}
-                outcome => return outcome,
-            }
-            clock.sleep(REPEATS.1).await;
-        }
+    ) -> Result<(), ApiError> {
+        let (subject, body) = (self.subject(operation, names)?, encode(body));
+        self.ask_until(self.brief_repeats(), kind, &subject, b"", &body).await.map(drop)
     }
 
     /// Sends an API request without waiting for the response.
@@ -591,8 +380,19 @@ impl Api {
         });
     }
 
-    /// Stores a message and returns its sequence.
+    /// Stores a message of which its stream keeps only the last copy, and returns its sequence.
     pub(super) async fn put(
+        &self,
+        subject: &str,
+        headers: &[u8],
+        payload: &[u8],
+    ) -> Result<u64, ApiError> {
+        let repeats = self.repeats(kind::STORE);
+        sequence(&self.ask_until(repeats, kind::STORE, subject, headers, payload).await?)
+    }
+
+    /// Like [`Self::put`], without a repeat.
+    pub(super) async fn put_once(
         &self,
         (kind, about): (&'static str, &str),
         subject: &str,
@@ -600,6 +400,12 @@ impl Api {
         payload: &[u8],
     ) -> Result<u64, ApiError> {
         sequence(&self.ask(kind, about, subject, headers, payload).await?)
+    }
+
+    /// Stores the copies of messages in this order, without a wait before and without a repeat.
+    pub(super) async fn put_all(&self, copies: &[&Question<'_>]) -> Vec<Result<u64, ApiError>> {
+        let answers = self.ask_all((kind::STORE, ""), copies, self.timeout).await;
+        answers.into_iter().map(|answer| sequence(&answer?)).collect()
     }
 
     /// Fetches the message that `which` selects from a stream.
@@ -613,7 +419,8 @@ impl Api {
         if !which.may_be_stale {
             headers::append(&mut block, headers::READ_QUORUM, b"true");
         }
-        let got: Got = self.request_to(kind::GET, &subject, &block, &which).await?;
+        let (repeats, body) = (self.repeats(kind::GET), encode(&which));
+        let got: Got = read(&self.ask_until(repeats, kind::GET, &subject, &block, &body).await?)?;
         let none = || "no message found".to_owned();
         // An account can forge answers, by a mapping. Walks along a stream must end all the same.
         let is_asked = |message: &Message| message.seq >= which.seq && message.seq < u64::MAX;
@@ -649,8 +456,12 @@ impl Api {
         filter: &str,
         below: u64,
     ) -> Result<(), ApiError> {
+        const PURGE: &str = "STREAM.PURGE";
         let request = serde_json::json!({ "filter": filter, "seq": below });
-        self.request::<Nothing>(kind::DELETE, "STREAM.PURGE", &[stream], &request).await.map(drop)
+        match below {
+            0 => self.delete_by_name(kind::DELETE, PURGE, &[stream], &request).await,
+            _ => self.request::<Nothing>(kind::DELETE, PURGE, &[stream], &request).await.map(drop),
+        }
     }
 
     /// Deletes a message without waiting for the answer.
@@ -670,7 +481,7 @@ impl Api {
     }
 }
 
-fn timed_out(after: Duration, kind: &'static str, subject: &str) -> ApiError {
+pub(super) fn timed_out(after: Duration, kind: &'static str, subject: &str) -> ApiError {
     ApiError::Timeout { after: go_duration(after), kind, subject: subject.to_owned() }
 }
 
@@ -714,17 +525,20 @@ fn sequence(answer: &[u8]) -> Result<u64, ApiError> {
             before.ends_with(br#""seq":"#) && memchr::memmem::find(before, b"\"error\"").is_none();
         parse_u64(digits).filter(|_| is_plain)
     };
-    plain().map_or_else(|| read::<Put>(answer).map(|put| put.seq), Ok)
+    plain().map_or_else(|| check(answer).and_then(|()| read::<Put>(answer)).map(|put| put.seq), Ok)
 }
 
+/// Decodes an answer that is no error.
 fn read<T: DeserializeOwned + Default>(answer: &[u8]) -> Result<T, ApiError> {
-    let invalid =
-        |e: crate::wire::json::DecodeError| ApiError::Answer(format!("invalid JSON: {e}"));
-    let failure: Failure = Decoder::default().decode(answer).map_err(invalid)?;
-    match failure.error {
+    Decoder::default().decode(answer).map_err(|e| ApiError::Answer(format!("invalid JSON: {e}")))
+}
+
+/// The error in an answer, if it has one.
+pub(super) fn check(answer: &[u8]) -> Result<(), ApiError> {
+    match read::<Failure>(answer)?.error {
         Some(Problem { err_code: code, description }) => {
             Err(ApiError::Refused { code, description })
         }
-        None => Decoder::default().decode(answer).map_err(invalid),
+        None => Ok(()),
     }
 }

@@ -1,0 +1,165 @@
+//! Messages whose headers ask the server for more than their delivery: for a trace, or for a way to
+//! MQTT clients.
+
+use super::session::{Caller, State};
+use crate::base::Mono;
+use crate::broker::batch::Publisher;
+use crate::broker::{Batch, Matched, Post, Publication};
+use crate::conn::replies::{Reply, Requester, destinations, without_reply};
+use crate::conn::trace::{Asked, Changed};
+use crate::wire::headers;
+use crate::wire::mqtt::topic::is_reserved;
+use crate::wire::mqtt::wishes::{self, Wishes};
+use crate::wire::parser::parse_size;
+use crate::wire::subject::split_return_path;
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+
+/// A cheap pre-check for [`Caller::publish_asking`], run on every message with headers.
+pub(super) fn may_ask(block: &[u8]) -> bool {
+    headers::may_ask_for_trace_or(block, |line| line.starts_with(wishes::PREFIX))
+}
+
+/// The header block and the body of a message.
+fn parts<'a>(p: &Publication<'a>) -> (&'a [u8], &'a [u8]) {
+    p.payload.split_at(parse_size(p.header_size).unwrap_or(0).min(p.payload.len()))
+}
+
+impl Caller {
+    fn asked(&self, by: &Publisher<'_>, p: &Publication<'_>) -> Asked {
+        let allows = |subject: &[u8]| {
+            self.permissions.as_ref().is_none_or(|user| {
+                let mapped = destinations(&self.account, subject).unwrap_or_default();
+                user.lets_client_publish(subject)
+                    && mapped.iter().all(|to| user.lets_client_publish(to))
+            })
+        };
+        Asked::read(by, p, allows, |problem| self.client.log_error(problem))
+    }
+
+    /// Publishes a message for which [`may_ask`] holds.
+    #[cold]
+    pub(super) fn publish_asking(
+        &self,
+        state: &State,
+        batch: &mut Batch,
+        by: &Publisher<'_>,
+        data: &[u8],
+        p: &Publication<'_>,
+    ) {
+        let (untraced, trace) = match self.asked(by, p) {
+            Asked::Plain => (None, None),
+            Asked::Untraced(headers) => (Some(Changed::new(headers, p)), None),
+            Asked::Nothing => return,
+            Asked::Denied(dest) => {
+                self.publish_denied(batch, &dest);
+                return;
+            }
+            Asked::Traced(trace) => (None, Some(trace)),
+        };
+        let p = &untraced.as_ref().map_or(*p, |changed| changed.publication(p));
+        // The server's own subjects, such as those of its copies, have these headers too.
+        let is_delivered = !trace.as_ref().is_some_and(|trace| trace.only);
+        let wishes = Wishes::read(parts(p).0).filter(|_| is_delivered && !is_reserved(p.subject));
+        if trace.is_none() && wishes.is_none() {
+            return self.publish_plain(state, batch, by, data, p);
+        }
+        let changed = wishes.map(|wishes| Changed::new(wishes.live_headers(parts(p).0), p));
+        let p = &changed.as_ref().map_or(*p, |changed| changed.publication(p));
+        let confirms = wishes.is_some_and(|wishes| wishes.confirm);
+        match self.admit_asking(batch, by, p, confirms) {
+            Err(refusal) => trace.iter().for_each(|trace| trace.refuse(&refusal)),
+            Ok((reply, result)) => {
+                let bare = without_reply(p);
+                let p = if reply == Reply::Remove { &bare } else { p };
+                if state.verbose {
+                    self.ok(batch);
+                }
+                let subject = result.delivered_as(p.subject);
+                wishes.into_iter().for_each(|wishes| self.keep_for_mqtt(subject, p, wishes));
+                let p = if confirms { &bare } else { p };
+                let wants_responders = state.no_responders && !p.reply.is_empty();
+                let reached = match &trace {
+                    Some(trace) => batch.deliver_traced(by, p, result.clone(), data, trace),
+                    None if wants_responders => batch.deliver_now(by, p, result.clone(), data),
+                    None => return batch.deliver(by, p, result),
+                };
+                if !reached && wants_responders {
+                    self.nobody_responds(batch, subject, p.reply);
+                }
+            }
+        }
+        trace.iter().for_each(|trace| self.ctx().finish_trace(trace));
+    }
+
+    /// Checks the permissions for a message, on whose reply subject the server answers if it
+    /// `confirms`. Reports a violation, and returns its text.
+    fn admit_asking(
+        &self,
+        batch: &mut Batch,
+        by: &Publisher<'_>,
+        p: &Publication<'_>,
+        confirms: bool,
+    ) -> Result<(Reply, Rc<Matched>), String> {
+        let admitted = match batch.admit(by, p) {
+            Ok(result) => self.denied_target(p, &result).map_or(Ok(result), Err),
+            Err(result) => Err(result.delivered_as(p.subject).to_vec()),
+        };
+        let result = admitted.map_err(|denied| self.publish_denied(batch, &denied))?;
+        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
+        let is_foreign =
+            || self.permissions.as_ref().is_some_and(|it| !from.may_get_response(it, p.reply));
+        match self.check_reply(p, &result, by.now) {
+            Reply::Refuse => Err(self.reply_denied(batch, p.reply)),
+            _ if confirms && !p.reply.is_empty() && is_foreign() => {
+                Err(self.reply_denied(batch, p.reply))
+            }
+            reply => Ok((reply, result)),
+        }
+    }
+
+    /// Has a message stored for MQTT clients. `subject` is the one that it is delivered as.
+    fn keep_for_mqtt(&self, subject: &[u8], p: &Publication<'_>, wishes: Wishes) {
+        let Some(devices) = self.ctx().devices.get().and_then(Weak::upgrade) else { return };
+        let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
+        let ((headers, payload), reply) = (parts(p), p.reply);
+        let message =
+            Post { account: &self.account, to: subject, subject, reply, headers, payload };
+        devices.keep(&self.client, &message, wishes);
+    }
+
+    /// Traces a message over `max_payload`. `op` begins with its control line and may be truncated.
+    #[cold]
+    pub(super) fn trace_too_long(&self, now: Mono, op: &[u8], why: &str) {
+        let Some(end) = memchr::memchr(b'\n', op) else { return };
+        let line = op[..end].strip_suffix(b"\r").unwrap_or(&op[..end]);
+        let args: Vec<&[u8]> =
+            line.split(|b| matches!(b, b' ' | b'\t')).filter(|arg| !arg.is_empty()).collect();
+        let ([verb, subject, header_size, size] | [verb, subject, _, header_size, size]) = args[..]
+        else {
+            return;
+        };
+        let header_len = parse_size(header_size).unwrap_or(0);
+        let rest = &op[end + 1..];
+        let block = &rest[..header_len.min(rest.len())];
+        if !verb.eq_ignore_ascii_case(b"HPUB") || !headers::may_ask_for_trace(block) {
+            return;
+        }
+        let publication = Publication {
+            subject,
+            reply: b"",
+            header_size,
+            size,
+            payload: block,
+            at: 0,
+            canonical: false,
+        };
+        if let Asked::Traced(mut trace) = self.asked(&self.publisher(now), &publication) {
+            if let Some(trace) = Arc::get_mut(&mut trace) {
+                trace.set_size(parse_size(size).unwrap_or(0));
+            }
+            trace.refuse(why);
+            self.ctx().finish_trace(&trace);
+        }
+    }
+}

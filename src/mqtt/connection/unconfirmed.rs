@@ -1,0 +1,228 @@
+//! A client's messages with QoS 1 and 2 until the user's own stream has confirmed them.
+//!
+//! The stream gets the live message, with a reply subject. If its leader fails or it asks to wait,
+//! it gets a [repeat](crate::broker::acknowledger). The client's acks wait for all of that.
+
+use super::Connection;
+use super::ended::Ended;
+use super::publish::{Cause, Message};
+use crate::base::text::quote;
+use crate::base::{Mono, Rng};
+use crate::broker::{Acknowledger, Matched, Post, Posts};
+use crate::model::short_hash;
+use crate::mqtt::api::{ApiError, LOOK_INTERVAL, kind, timed_out};
+use crate::mqtt::delivery::receiver::Link;
+use crate::mqtt::hand_over::{Leader, subscriptions};
+use crate::mqtt::names::mark_once;
+use crate::mqtt::session::table::Sessions;
+use crate::mqtt::user_streams::UserStreams;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The first and the longest pause before the repeat of a message whose stream has asked to wait.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+
+/// The stream that a message goes to, and its leader at that time.
+#[derive(Clone, Debug)]
+pub(crate) struct Destination {
+    stream: Arc<Acknowledger>,
+    leader: Leader,
+}
+
+impl Destination {
+    /// That of a message to the mapped subject `to`, whose targets are `result`.
+    pub(super) fn of(sessions: &Arc<Sessions>, to: &[u8], result: &Matched) -> Option<Self> {
+        let stream = Arc::new(sessions.stream_for(to, result.own_subs())?);
+        Some(Self { leader: Leader::among(result.own_subs(), &stream.pattern), stream })
+    }
+}
+
+/// A message that its stream has not confirmed.
+#[derive(Debug)]
+struct Sent {
+    /// What its reply subject ends with.
+    number: u64,
+    cause: Cause,
+    destination: Destination,
+    /// Its subject after mappings.
+    subject: Box<[u8]>,
+    headers: Vec<u8>,
+    payload: Box<[u8]>,
+    /// When it was last sent.
+    at: Mono,
+}
+
+/// Those of one connection, the oldest first.
+#[derive(Debug)]
+pub(super) struct Unconfirmed {
+    sessions: Arc<Sessions>,
+    sent: VecDeque<Sent>,
+    rng: Rng,
+}
+
+impl Unconfirmed {
+    /// Whether the last message must be confirmed before the next one leaves. Otherwise that could pass
+    /// a rate limit which the earlier one has not.
+    pub(super) fn goes_singly(&self) -> bool {
+        self.sent.back().is_some_and(|last| last.destination.stream.has_rate_limit)
+    }
+
+    /// Forgets the oldest message.
+    fn pop(&mut self) -> Option<Sent> {
+        self.sent.pop_front().inspect(|sent| self.sessions.user_streams.forget(sent.number))
+    }
+}
+
+impl Drop for Unconfirmed {
+    fn drop(&mut self) {
+        while self.pop().is_some() {}
+    }
+}
+
+impl Connection {
+    /// Awaits the stream's answer to a message that is about to be delivered with these `headers`.
+    /// Returns the reply subject and the headers that it needs for that. A `request` has a number
+    /// and a reply subject already.
+    pub(super) fn expect_confirmation(
+        &mut self,
+        message: &Message<'_>,
+        headers: &[u8],
+        (cause, request): (Cause, Option<(u64, String)>),
+        destination: &Destination,
+    ) -> Option<(String, &[u8])> {
+        let Link { sessions, session } = self.link.as_ref()?;
+        let api = &sessions.api;
+        let all = self.unconfirmed.get_or_insert_with(|| {
+            let (sessions, rng) = (sessions.clone(), api.hub.rng());
+            Box::new(Unconfirmed { sessions, sent: VecDeque::new(), rng })
+        });
+        let (number, reply) = request.unwrap_or_else(|| {
+            // Subscribers see the number, and must not guess those of other clients.
+            let number = all.rng.next_u64() >> 2;
+            (number, UserStreams::reply(api, number))
+        });
+        let mut headers = headers.to_vec();
+        if let Cause::Release(seq) = cause {
+            // A stream that imports the message may get those of other accounts and domains, too.
+            let client = format!("{} {} {}", api.account.name, sessions.domain, session.id);
+            mark_once(&mut headers, &format!("{}-", short_hash(&client)), seq);
+        }
+        sessions.user_streams.expect(number, &self.client.endpoint, &destination.stream);
+        self.client.withhold();
+        let (subject, payload) = (message.subject.into(), message.payload.into());
+        let (destination, at) = (destination.clone(), api.hub.env.clock().now());
+        all.sent.push_back(Sent { number, cause, destination, subject, headers, payload, at });
+        Some((reply, &all.sent.back()?.headers))
+    }
+
+    /// Waits until the user's streams have stored or refused all messages, or until `is_over`.
+    pub(super) async fn await_confirmations(
+        &mut self,
+        is_over: impl Fn() -> bool,
+    ) -> Result<(), Ended> {
+        let Some(sessions) = self.unconfirmed.as_ref().map(|all| all.sessions.clone()) else {
+            return Ok(());
+        };
+        let (api, streams, client) = (&sessions.api, &sessions.user_streams, self.client.clone());
+        let clock = api.hub.env.clock();
+        let (mut since, mut pause) = (clock.now(), PAUSES.0);
+        while let Some(all) = &mut self.unconfirmed
+            && let Some(first) = all.sent.front()
+        {
+            if is_over() {
+                return Ok(());
+            }
+            let (number, has_rate_limit) = (first.number, first.destination.stream.has_rate_limit);
+            let is_late = clock.now().since(since) >= api.failover_max();
+            match streams.answer(number) {
+                None if is_late => {
+                    let subject = String::from_utf8_lossy(&first.subject);
+                    return Err(timed_out(api.failover_max(), kind::PUBLISH, &subject).into());
+                }
+                None => {
+                    let has_news = || is_over() || streams.answer(number).is_some();
+                    if clock.timeout(LOOK_INTERVAL, client.woken(has_news)).await.is_none() {
+                        self.repeat(false);
+                    }
+                }
+                Some(Err(problem)) if problem.asks_to_wait() => {
+                    if has_rate_limit && problem.is(ApiError::TOO_MANY_REQUESTS) {
+                        since = clock.now();
+                    } else if is_late {
+                        return Err(problem.into());
+                    }
+                    // Clients that were refused together do not return together.
+                    let extra = Duration::from_micros(all.rng.below(pause.as_micros() as u64));
+                    clock.timeout(pause + extra, client.woken(&is_over)).await;
+                    pause = (pause * 3 / 2).min(PAUSES.1);
+                    self.repeat(true);
+                }
+                Some(answer) => {
+                    if let Some((sent, problem)) = all.pop().zip(answer.err()) {
+                        self.note_refusal(&sessions, &sent, &problem);
+                    }
+                    (since, pause) = (clock.now(), PAUSES.0);
+                }
+            }
+        }
+        self.unconfirmed = None;
+        Ok(())
+    }
+
+    /// Sends messages to the stream of the oldest one again: those that it `was_refused`, or else
+    /// those that it has lost.
+    fn repeat(&mut self, was_refused: bool) {
+        let Some(all) = &mut self.unconfirmed else { return };
+        let Unconfirmed { sessions, sent, .. } = &mut **all;
+        let (api, streams) = (&sessions.api, &sessions.user_streams);
+        let Some(first) = sent.front_mut() else { return };
+        let subs = subscriptions(&api.account, &first.subject);
+        let Some(stream) = sessions.stream_for(&first.subject, subs.iter()).map(Arc::new) else {
+            // No stream takes the subject any more.
+            return drop(all.pop());
+        };
+        let now = api.hub.env.clock().now();
+        // A client with the same subject on its server hides the subscription of a new leader.
+        let is_lost = first.destination.leader.replace(Leader::among(subs.iter(), &stream.pattern))
+            || now.since(first.at) >= api.timeout;
+        if !was_refused && !is_lost {
+            return;
+        }
+        let (before, mut posts) = (first.destination.clone(), Posts::default());
+        for one in sent.iter_mut().filter(|one| one.destination.stream == before.stream) {
+            let is_due = match streams.answer(one.number) {
+                None => is_lost,
+                Some(answer) => answer.is_err_and(|problem| problem.asks_to_wait()),
+            };
+            if is_due {
+                streams.expect(one.number, &self.client.endpoint, &stream);
+                one.destination = Destination { stream: stream.clone(), ..before.clone() };
+                one.at = now;
+                let reply = &stream.address(UserStreams::reply(api, one.number).as_bytes());
+                let Sent { subject: to, headers, payload, .. } = &*one;
+                let account = &api.account;
+                posts.post_unmapped(&Post { account, to, subject: to, reply, headers, payload });
+            }
+        }
+        api.send(posts);
+    }
+
+    /// Handles a message that its stream refuses for good. MQTT 3.1.1 has no packet to say so, and its
+    /// client gets a plain ack, or it would reconnect and repeat the message without end.
+    #[cold]
+    fn note_refusal(&mut self, sessions: &Sessions, sent: &Sent, problem: &ApiError) {
+        let (stream, subject) = (sent.destination.stream.stream.as_bytes(), quote(&sent.subject));
+        let text =
+            format!("Stream {} has refused a message to {subject}: {problem}", quote(stream));
+        self.client.log_error(&sessions.api.account, &text);
+        sessions.api.count_refusal();
+        match (sent.cause, &mut self.unreleased) {
+            (Cause::Packet(identifier), _) => {
+                self.client.refuse_withheld(identifier, problem.reason())
+            }
+            (Cause::Release(seq), Some(unreleased)) => unreleased.note_refusal(seq),
+            _ => {}
+        }
+    }
+}

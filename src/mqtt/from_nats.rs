@@ -1,0 +1,274 @@
+//! Stores the messages of NATS clients that ask for a QoS or to be retained.
+//!
+//! Such a message is delivered live like any other. Its copies wait in a queue of the account, which
+//! one task writes in order, and repeats over a failover.
+
+use super::api::{ApiError, Question, kind};
+use super::connection::publish::Message;
+use super::extras::Extras;
+use super::hand_over::Leader;
+use super::names::{MESSAGES, RETAINED};
+use super::retained::Storing;
+use super::session::table::Sessions;
+use super::{AT_ONCE, Mqtt, OfAccount, Pace};
+use crate::base::limits::QUEUED_PER_ACCOUNT;
+use crate::base::text::quote;
+use crate::base::turns::{Pushed, Turns};
+use crate::broker::endpoint::Postponed;
+use crate::broker::{Account, Endpoint, Post, service};
+use crate::conn::client::{Client, Devices};
+use crate::wire::headers;
+use crate::wire::mqtt::wishes::Wishes;
+use crate::wire::mqtt::{Property, topic};
+use serde_json::{Value, json};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+/// With so many messages or bytes before its own, a publisher waits until that is stored.
+const BUSY: (usize, usize) = (1024, QUEUED_PER_ACCOUNT / 4);
+const MESSAGE_ID: &[u8] = b"Nats-Msg-Id";
+
+pub(super) type Queue = Turns<Waiting>;
+
+pub(super) fn queue() -> Queue {
+    Turns::new(QUEUED_PER_ACCOUNT)
+}
+
+/// A message that is not stored yet.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    origin: Origin,
+    wishes: Wishes,
+    topic: Vec<u8>,
+    payload: Box<[u8]>,
+    extras: Extras,
+    /// Its `Nats-Msg-Id`.
+    id: Option<Box<[u8]>>,
+    storing: Option<Storing>,
+    _publisher_waits: Option<Postponed>,
+}
+
+/// Who has published a message where, and wants to know what became of it.
+#[derive(Clone, Debug)]
+struct Origin {
+    client: Arc<Client>,
+    account: Arc<Account>,
+    subject: Box<[u8]>,
+    /// Empty unless it asks for a confirmation.
+    reply: Box<[u8]>,
+    /// What publishes that.
+    server: Arc<Endpoint>,
+}
+
+/// Why a message is not stored, as in the errors of JetStream.
+struct Refusal {
+    status: u16,
+    code: u32,
+    description: String,
+}
+
+impl Refusal {
+    fn bad_request(description: impl ToString) -> Self {
+        Self { status: 400, code: ApiError::BAD_REQUEST, description: description.to_string() }
+    }
+
+    fn unavailable(description: impl ToString) -> Self {
+        Self { status: 503, code: ApiError::UNAVAILABLE, description: description.to_string() }
+    }
+}
+
+impl From<ApiError> for Refusal {
+    fn from(problem: ApiError) -> Self {
+        match problem {
+            ApiError::Refused { code, description } => Self { status: 503, code, description },
+            other => Self::unavailable(other),
+        }
+    }
+}
+
+impl Origin {
+    fn answer(&self, answer: impl FnOnce() -> Value) {
+        if !self.reply.is_empty() {
+            let (account, to, payload) = (&self.account, &*self.reply, answer().to_string());
+            let (reply, headers, payload) = (&b""[..], &b""[..], payload.as_bytes());
+            let hub = &self.client.ctx().hub;
+            service::publish(hub, &self.server, |posts| {
+                posts.post_unmapped(&Post { account, to, subject: to, reply, headers, payload });
+            });
+        }
+    }
+
+    fn refuse(&self, Refusal { status, code, description }: &Refusal) {
+        self.client.ctx().hub.stats.mqtt_refused.fetch_add(1, Ordering::Relaxed);
+        let subject = quote(&self.subject);
+        self.client.log_error(&format!(
+            "Unable to store a message to {subject} for MQTT clients: {description}"
+        ));
+        self.answer(
+            || json!({"error": {"code": status, "err_code": code, "description": description}}),
+        );
+    }
+
+    /// Like [`Self::refuse`], while the publisher's batch is in use.
+    fn refuse_later(self, refusal: Refusal) {
+        let (tasks, waits) = (self.client.ctx().tasks.clone(), self.client.endpoint.postpone());
+        tasks.spawn_abortable(async move {
+            self.refuse(&refusal);
+            drop(waits);
+        });
+    }
+}
+
+impl Devices for Mqtt {
+    fn keep(self: Arc<Self>, from: &Arc<Client>, message: &Post<'_>, wishes: Wishes) {
+        let Post { account, subject, reply, headers: block, payload, .. } = *message;
+        let (ctx, of_account) = (from.ctx(), self.of(account));
+        let sessions = of_account.sessions.get();
+        let origin = Origin {
+            client: from.clone(),
+            account: account.clone(),
+            subject: subject.into(),
+            reply: if wishes.confirm { reply.into() } else { Box::default() },
+            server: self
+                .endpoint
+                .get_or_init(|| service::endpoint(&ctx.hub, Weak::<Sessions>::new()))
+                .clone(),
+        };
+        let is_in_use = || {
+            Leader::of(account, MESSAGES.1).is_there()
+                || ctx.hub.cluster_acknowledger(&account.name, b"$MQTT.msgs.any").is_some()
+        };
+        // A client that only passes on a device's headers must not set MQTT up in its account.
+        let insists = wishes.retain || wishes.confirm;
+        let has_port = ctx.mqtt_port.get().is_some() || ctx.websocket.get().is_some();
+        let is_possible = sessions.is_some() || insists && has_port || is_in_use();
+        let topic = match (wishes.fault, topic_of(subject)) {
+            (None, Some(topic)) if is_possible => topic,
+            (Some(fault), _) => return origin.refuse_later(Refusal::bad_request(fault)),
+            _ if !insists => return,
+            (None, None) => {
+                let problem = "the subject stands for no MQTT topic";
+                return origin.refuse_later(Refusal::bad_request(problem));
+            }
+            (None, Some(_)) => {
+                let problem = "the account has no MQTT clients, and this server no port for them";
+                return origin.refuse_later(Refusal::unavailable(problem));
+            }
+        };
+        let mut extras = Extras::live(block);
+        if !wishes.confirm
+            && extras.response_topic().is_none()
+            && let Some(topic) = topic_of(reply).and_then(|topic| String::from_utf8(topic).ok())
+        {
+            extras.add(Property::ResponseTopic(&topic));
+        }
+        let queue = &of_account.from_nats;
+        let is_busy = queue.length().0 >= BUSY.0 || queue.bytes() >= BUSY.1;
+        let waiting = Waiting {
+            origin: origin.clone(),
+            wishes,
+            topic,
+            payload: payload.into(),
+            extras,
+            id: headers::value(block, MESSAGE_ID).filter(|id| !id.is_empty()).map(Into::into),
+            storing: sessions.filter(|_| wishes.retain).map(|it| it.retained.backlog.begin()),
+            _publisher_waits: is_busy.then(|| from.endpoint.postpone()),
+        };
+        let bytes = 2 * subject.len() + 2 * reply.len() + block.len() + payload.len();
+        match queue.push("", waiting, bytes) {
+            Pushed::Waits => {}
+            Pushed::Refused => origin.refuse_later(Refusal {
+                status: 429,
+                code: ApiError::TOO_MANY_REQUESTS,
+                description: "too many messages wait to be stored".to_owned(),
+            }),
+            Pushed::MustWork => {
+                let (work, steps) = (work(of_account.clone()), account.long_steps.clone());
+                ctx.tasks.spawn_abortable(steps.admit(Box::pin(work)));
+            }
+        }
+    }
+}
+
+/// The topic of a subject, if a client could publish to it.
+fn topic_of(subject: &[u8]) -> Option<Vec<u8>> {
+    let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject))?;
+    topic::to_subject(&topic).is_ok_and(|again| *again == *subject).then_some(topic)
+}
+
+/// Stores messages until none waits.
+async fn work(of_account: Arc<OfAccount>) {
+    let (queue, mut pace) = (&of_account.from_nats, None);
+    while let Some(first) = queue.pop() {
+        let (ctx, account) = (first.origin.client.ctx().clone(), first.origin.account.clone());
+        let opened = of_account.sessions(&ctx, &account).await;
+        let further = std::iter::from_fn(|| queue.pop_further());
+        let batch: Vec<Waiting> = [first].into_iter().chain(further).take(AT_ONCE).collect();
+        match opened {
+            Ok(sessions) => store(&sessions, &batch).await,
+            Err(problem) => {
+                let refusal = Refusal::unavailable(problem);
+                batch.iter().for_each(|waiting| waiting.origin.refuse(&refusal));
+            }
+        }
+        drop(batch);
+        pace.get_or_insert_with(|| Pace::new(ctx.hub.env.clock())).keep().await;
+    }
+}
+
+/// One of the copies of the message at this place in a batch, and what its stream has answered.
+struct Copy<'a> {
+    of: usize,
+    stream: &'static str,
+    question: Question<'a>,
+    outcome: Result<u64, ApiError>,
+}
+
+async fn store(sessions: &Sessions, batch: &[Waiting]) {
+    let (api, mut copies) = (&sessions.api, Vec::new());
+    for (of, waiting) in batch.iter().enumerate() {
+        let Waiting { origin: Origin { client, subject, .. }, wishes, payload, extras, .. } =
+            waiting;
+        let message = Message { subject, qos: wishes.qos, retain: wishes.retain, payload, extras };
+        let user = if wishes.retain { client.configured_user() } else { String::new() };
+        let [retained, mut kept] = message.copies(&waiting.topic, &api.server, &user);
+        // The subject keeps a client from using the id of a message that it may not publish.
+        let own = waiting.id.as_ref().map(|id| [subject, &b" "[..], id].concat());
+        let id = own.or_else(|| (wishes.qos == 2).then(|| api.unique().into_bytes()));
+        if let Some((kept, id)) = kept.as_mut().zip(id) {
+            headers::append(kept.headers.to_mut(), MESSAGE_ID, &id);
+        }
+        for (stream, question) in [(RETAINED.0, retained), (MESSAGES.0, kept)] {
+            let outcome = Err(ApiError::no_leader());
+            copies.extend(question.map(|question| Copy { of, stream, question, outcome }));
+        }
+    }
+    let repeats = api.repeats(kind::STORE);
+    let is_open = |copy: &Copy<'_>| copy.outcome.as_ref().is_err_and(ApiError::is_lost);
+    loop {
+        let open: Vec<_> = copies.iter().filter(|it| is_open(it)).map(|it| &it.question).collect();
+        let outcomes = api.put_all(&open).await;
+        copies
+            .iter_mut()
+            .filter(|it| is_open(it))
+            .zip(outcomes)
+            .for_each(|(it, new)| it.outcome = new);
+        match copies.iter().find(|it| is_open(it)).map(|it| &it.outcome) {
+            Some(Err(problem)) if repeats.follow(problem).await => {}
+            _ => break,
+        }
+    }
+    for copies in copies.chunk_by(|one, next| one.of == next.of) {
+        let Waiting { origin, storing, .. } = &batch[copies[0].of];
+        if let (Some(storing), Ok(seq)) = (storing, &copies[0].outcome) {
+            storing.stored_at(*seq);
+        }
+        // The first failure, or else the copy for subscribers with QoS 1 and 2.
+        let telling =
+            copies.iter().find(|it| it.outcome.is_err()).unwrap_or(&copies[copies.len() - 1]);
+        match &telling.outcome {
+            Ok(seq) => origin.answer(|| json!({"stream": telling.stream, "seq": seq})),
+            Err(problem) => origin.refuse(&problem.clone().into()),
+        }
+    }
+}
