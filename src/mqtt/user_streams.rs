@@ -1,14 +1,17 @@
 //! The user's own streams that store messages of MQTT clients, and their acknowledgements.
 //!
 //! A server with JetStream knows the streams of its domain. Any other asks for the stream when a
-//! message matches a subscription of another server that it has not asked about.
+//! message matches a subscription of another server that it has not asked about. So does a member of
+//! a cluster whose JetStream has stopped or is starting, after it has asked for all streams once.
 
 use super::api::{self, Api, ApiError, kind};
 use super::session::table::Sessions;
 use crate::base::Mono;
+use crate::base::limits::MQTT_LISTED_STREAMS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::parse_u64;
 use crate::broker::acknowledger::split_repeat;
+use crate::broker::service::ClusterStreams;
 use crate::broker::{Acknowledger, Arrival, Endpoint, Subscription};
 use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
@@ -27,6 +30,8 @@ pub(super) struct UserStreams {
     /// By the number in their reply subject.
     awaited: Mutex<HashMap<u64, Awaited>>,
     learned: Mutex<Learned>,
+    /// Held while all streams are asked for.
+    listing: tokio::sync::Mutex<()>,
 }
 
 /// Where the streams of the MQTT clients' domain are.
@@ -34,9 +39,9 @@ pub(super) struct UserStreams {
 pub(super) enum Place {
     /// On this server alone.
     Here,
-    /// In a cluster, of whose JetStream this server may be a member.
+    /// In a cluster, of whose JetStream this server is a member.
     Cluster,
-    /// In another domain than this server's.
+    /// On other servers alone.
     Elsewhere,
 }
 
@@ -56,6 +61,8 @@ struct Learned {
     /// When it was last asked for the sake of a subscription, by that one's subject.
     asked: HashMap<Box<[u8]>, Mono>,
     is_asking: bool,
+    /// Whether the list of all streams was whole, once it was asked for.
+    is_whole: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -67,22 +74,65 @@ struct Info {
 
 impl UserStreams {
     pub(super) fn new(place: Place) -> Self {
-        let (awaited, learned) = (HashMap::new(), Learned::default());
         Self {
             place,
-            awaited: Mutex::new(Rank::Leaf, awaited),
-            learned: Mutex::new(Rank::Leaf, learned),
+            awaited: Mutex::new(Rank::Leaf, HashMap::new()),
+            learned: Mutex::new(Rank::Leaf, Learned::default()),
+            listing: tokio::sync::Mutex::new(()),
         }
     }
 
-    /// Waits a while if this server has just started, and does not know its cluster's streams yet.
-    pub(super) async fn await_known(&self, api: &Api) {
-        let clock = api.hub.env.clock();
-        let end = clock.now().after(api.timeout);
-        let is_learning = || api.hub.clustered().is_some_and(|streams| !streams.are_known());
-        while self.place == Place::Cluster && is_learning() && clock.now() < end {
-            clock.sleep(api::LOOK_INTERVAL).await;
+    /// The streams of the cluster, if this server is a member and knows them.
+    fn cluster(&self, api: &Api) -> Option<Arc<dyn ClusterStreams>> {
+        api.hub.clustered().filter(|streams| self.place == Place::Cluster && streams.are_known())
+    }
+
+    /// Whether messages with QoS 1 and 2 must wait for [`Self::list`].
+    #[inline]
+    pub(super) fn needs_list(&self, api: &Api) -> bool {
+        if self.place != Place::Cluster {
+            return false;
         }
+        let (is_known, mut learned) = (self.cluster(api).is_some(), self.learned.lock());
+        if is_known && learned.is_whole.take().is_some() {
+            learned.streams.clear();
+        }
+        !is_known && learned.is_whole.is_none()
+    }
+
+    /// Whether a stream that is not found is not there.
+    pub(super) fn knows_all(&self, api: &Api) -> bool {
+        self.place != Place::Cluster
+            || self.cluster(api).is_some()
+            || self.learned.lock().is_whole == Some(true)
+    }
+
+    /// Asks the cluster for all streams, if that is needed, or until `is_over`. Those without a leader
+    /// are waited for as long as a failover may take.
+    pub(super) async fn list(&self, api: &Api, is_over: impl Fn() -> bool) -> Result<(), ApiError> {
+        if !self.needs_list(api) {
+            return Ok(());
+        }
+        let clock = api.hub.env.clock();
+        let end = clock.now().after(api.failover_max());
+        while self.needs_list(api) && !is_over() {
+            if let Ok(_listing) = self.listing.try_lock() {
+                let mut streams = Vec::new();
+                let outcome = ask_for_all(api, &mut streams).await;
+                if let Ok(is_whole) = outcome
+                    && (is_whole || clock.now() >= end)
+                {
+                    let mut learned = self.learned.lock();
+                    (learned.streams, learned.is_whole) = (streams, Some(is_whole));
+                    break;
+                }
+                if clock.now() >= end && self.needs_list(api) {
+                    outcome?;
+                }
+            }
+            clock.sleep(QUESTIONS.0).await;
+        }
+        Ok(())
     }
 
     /// The reply subject for the message with this number.
@@ -140,13 +190,12 @@ impl Sessions {
         to: &[u8],
         subs: impl Iterator<Item = &'a Arc<Subscription>> + Clone,
     ) -> Option<Acknowledger> {
-        let (Api { hub, account, .. }, place) = (&self.api, self.user_streams.place);
         let here = subs.clone().find_map(|sub| sub.acknowledger(to));
-        if here.is_some() || place == Place::Here {
+        if here.is_some() || self.user_streams.place == Place::Here {
             return here;
         }
-        match hub.clustered().filter(|streams| place == Place::Cluster && streams.are_known()) {
-            Some(streams) => streams.acknowledger(&account.name, to),
+        match self.user_streams.cluster(&self.api) {
+            Some(streams) => streams.acknowledger(&self.api.account.name, to),
             None => self.learned_stream(to, subs.filter(|sub| sub.kind().is_server()).collect()),
         }
     }
@@ -197,6 +246,28 @@ impl Sessions {
         }
         self.api.hub.env.clock().sleep(QUESTIONS.0).await;
         self.user_streams.learned.lock().is_asking = false;
+    }
+}
+
+/// Adds the account's streams to `found`. Returns whether none is missing.
+async fn ask_for_all(api: &Api, found: &mut Vec<Info>) -> Result<bool, ApiError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Page {
+        total: usize,
+        streams: Option<Vec<Info>>,
+        missing: Vec<String>,
+    }
+    let mut offset = 0;
+    loop {
+        let request = serde_json::json!({ "offset": offset });
+        let page: Page = api.request(kind::STREAM_LIST, "STREAM.LIST", &[], &request).await?;
+        let count = page.streams.as_ref().map_or(0, Vec::len) + page.missing.len();
+        found.extend(page.streams.into_iter().flatten());
+        offset += count;
+        if count == 0 || offset >= page.total.min(MQTT_LISTED_STREAMS_MAX) {
+            return Ok(found.len() >= offset.max(page.total));
+        }
     }
 }
 

@@ -55,6 +55,7 @@ pub(super) mod kind {
     pub(in super::super) const STREAM_INFO: &str = "SL";
     pub(in super::super) const DELETE_STREAM: &str = "SD";
     pub(in super::super) const STREAM_NAMES: &str = "SN";
+    pub(in super::super) const STREAM_LIST: &str = "LS";
     pub(in super::super) const CREATE_CONSUMER: &str = "CC";
     pub(in super::super) const DELETE_CONSUMER: &str = "CD";
     pub(in super::super) const CONSUMER_INFO: &str = "CI";

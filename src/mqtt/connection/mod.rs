@@ -124,6 +124,8 @@ enum Turn {
     Packet(u8, Vec<u8>),
     /// The reader must wait until the client's messages are stored.
     Settle,
+    /// The next message must wait until the server knows the user's streams.
+    Streams,
     /// A consumer has lost deliveries.
     Recall,
     /// The settings changed.
@@ -254,8 +256,7 @@ impl Connection {
                     Ok(())
                 }
                 Turn::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,
-                Turn::Settle => Box::pin(self.settle_admitted()).await,
-                Turn::Recall => Box::pin(self.recall_lost()).await,
+                Turn::Settle | Turn::Streams | Turn::Recall => Box::pin(self.wait(turn)).await,
                 Turn::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
                     self.follow_identity()
@@ -284,7 +285,7 @@ impl Connection {
     /// Pauses, and takes a turn while the readers that share a limit with this one wait.
     async fn turn_after_pause(&mut self) -> Turn {
         // The answers to earlier messages must not wait for the pause.
-        if let Err(ended) = self.settle_admitted().await {
+        if let Err(ended) = self.wait(Turn::Settle).await {
             return Turn::End(ended);
         }
         let Some(throttle) = self.inner.who.client.throttle() else { return Turn::Yield };
@@ -361,10 +362,14 @@ impl Connection {
         Poll::Ready(Turn::Yield)
     }
 
-    /// Whether what is left for JetStream must wait for a new subscription or leader, in [`Self::settle`].
+    /// Whether what is left for JetStream must wait, in [`Self::settle`]: for a new subscription or leader,
+    /// or for the user's stream. Only its id keeps a released message from being stored twice, and a restart
+    /// forgets that once subscribers have taken the message. So its release must end right after it.
     fn is_held(&self) -> bool {
         let has_hold = |link: &Link| {
-            link.sessions.holds.has(self.client.endpoint.id) || self.awaits_leader(link)
+            link.sessions.holds.has(self.client.endpoint.id)
+                || self.awaits_leader(link)
+                || self.unconfirmed.as_ref().is_some_and(|all| all.has_release())
         };
         !self.posts.is_empty() && self.link.as_ref().is_some_and(has_hold)
     }
@@ -468,7 +473,7 @@ impl Connection {
         acks: &mut Vec<Ack>,
     ) -> Result<Option<Turn>, Ended> {
         self.need = 0;
-        let mut until_look = PACKETS_PER_LOOK;
+        let (mut until_look, mut is_first_to_ack) = (PACKETS_PER_LOOK, true);
         let throttle = self.inner.who.client.throttle();
         while let Some(first) = data.get(*used) {
             if until_look == 0 {
@@ -494,6 +499,10 @@ impl Connection {
                 }
             };
             self.check_size(len)?;
+            let needs_ack = kind == kind::PUBREL || kind == kind::PUBLISH && flags >> 1 & 3 == 1;
+            if needs_ack && std::mem::take(&mut is_first_to_ack) && self.lacks_streams() {
+                return Ok(Some(Turn::Streams));
+            }
             match kind {
                 kind::PUBLISH => {
                     let packet = Publish::read(self.version, flags, body, self.refuses_qos2)?;
@@ -608,16 +617,23 @@ impl Connection {
             && !self.unreleased.as_ref().is_some_and(|all| all.is_releasing())
     }
 
-    /// [`Self::settle`] as a turn of its own.
-    async fn settle_admitted(&mut self) -> Result<(), Ended> {
+    /// Takes a turn that waits for JetStream. No PINGREQ is read meanwhile, so none is missed.
+    async fn wait(&mut self, turn: Turn) -> Result<(), Ended> {
         self.inner.who.client.set_handling(true);
-        let settled = self.allowance().admit(pin!(self.settle())).await;
+        let allowance = self.allowance();
+        let done = match turn {
+            Turn::Streams => allowance.admit(Box::pin(self.await_streams())).await,
+            Turn::Recall => allowance.admit(Box::pin(self.recall_lost())).await,
+            _ => allowance.admit(pin!(self.settle())).await,
+        };
         self.inner.who.client.set_handling(false);
-        settled
+        done
     }
 
     /// Waits until the client's messages are stored, and sends the answers that wait for that.
     pub(super) async fn settle(&mut self) -> Result<(), Ended> {
+        let endpoint = self.client.endpoint.clone();
+        self.await_confirmations(|| endpoint.closing().is_some()).await?;
         let Some(link) = &self.link else { return Ok(()) };
         if !self.posts.is_empty() {
             link.sessions.holds.pass(self.client.endpoint.id, self.inner.who.hub.env.clock()).await;
@@ -633,8 +649,6 @@ impl Connection {
             link.sessions.api.settle(&self.client, copies.as_deref_mut()).await?;
         }
         drop(copies);
-        let endpoint = self.client.endpoint.clone();
-        self.await_confirmations(|| endpoint.closing().is_some()).await?;
         self.note_kept();
         if endpoint.closing() != Some(CloseReason::DuplicateClientId) {
             self.replace_leftovers().await?;

@@ -20,7 +20,6 @@ use crate::mqtt::names::{MESSAGES, RELEASES};
 use crate::mqtt::{Pace, all};
 use crate::wire::mqtt::Reason;
 use serde::Deserialize;
-use std::pin::pin;
 use std::time::Duration;
 
 /// How long a client waits for the repeated deliveries after each request. A NAK or its delivery is lost
@@ -134,13 +133,6 @@ impl Connection {
 
     /// Fetches the deliveries that are missing before a gap in the outbox.
     pub(super) async fn recall_lost(&mut self) -> Result<(), Ended> {
-        self.inner.who.client.set_handling(true);
-        let closed = self.allowance().admit(pin!(self.close_gap())).await;
-        self.inner.who.client.set_handling(false);
-        closed
-    }
-
-    async fn close_gap(&mut self) -> Result<(), Ended> {
         // The client's acks must reach the consumers first, or their messages would come again.
         self.settle().await?;
         if let Some(link) = &self.link

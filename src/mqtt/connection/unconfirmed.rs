@@ -68,6 +68,11 @@ impl Unconfirmed {
         self.sent.back().is_some_and(|last| last.destination.stream.has_rate_limit)
     }
 
+    /// Whether a message with QoS 2 is among them.
+    pub(super) fn has_release(&self) -> bool {
+        self.sent.iter().any(|sent| matches!(sent.cause, Cause::Release(_)))
+    }
+
     /// Forgets the oldest message.
     fn pop(&mut self) -> Option<Sent> {
         self.sent.pop_front().inspect(|sent| self.sessions.user_streams.forget(sent.number))
@@ -116,6 +121,20 @@ impl Connection {
         Some((reply, &all.sent.back()?.headers))
     }
 
+    /// Whether this server has yet to learn which streams of the user there are.
+    pub(super) fn lacks_streams(&self) -> bool {
+        let link = self.link.as_ref().filter(|_| self.client.endpoint.closing().is_none());
+        link.is_some_and(|Link { sessions, .. }| sessions.user_streams.needs_list(&sessions.api))
+    }
+
+    /// Waits until that is no longer so.
+    pub(super) async fn await_streams(&mut self) -> Result<(), Ended> {
+        self.settle().await?;
+        let Some(Link { sessions, .. }) = &self.link else { return Ok(()) };
+        let is_over = || self.client.endpoint.closing().is_some();
+        Ok(sessions.user_streams.list(&sessions.api, is_over).await?)
+    }
+
     /// Waits until the user's streams have stored or refused all messages, or until `is_over`.
     pub(super) async fn await_confirmations(
         &mut self,
@@ -133,6 +152,7 @@ impl Connection {
             if is_over() {
                 return Ok(());
             }
+            streams.list(api, &is_over).await?;
             let (number, has_rate_limit) = (first.number, first.destination.stream.has_rate_limit);
             let is_late = clock.now().since(since) >= api.failover_max();
             match streams.answer(number) {
@@ -179,8 +199,11 @@ impl Connection {
         let Some(first) = sent.front_mut() else { return };
         let subs = subscriptions(&api.account, &first.subject);
         let Some(stream) = sessions.stream_for(&first.subject, subs.iter()).map(Arc::new) else {
-            // No stream takes the subject any more.
-            return drop(all.pop());
+            if streams.knows_all(api) {
+                // No stream takes the subject any more.
+                all.pop();
+            }
+            return;
         };
         let now = api.hub.env.clock().now();
         // A client with the same subject on its server hides the subscription of a new leader.

@@ -139,11 +139,12 @@ impl Sessions {
         let is_standalone = domain.is_none()
             && [options.cluster.port, options.gateway.port, options.leafnode.port] == [0; 3]
             && options.leafnode.remotes.is_empty();
-        let is_single = jetstream.enabled && options.cluster.port == 0 && !jetstream.will_extend();
-        let place = match named {
-            Some(named) if *named != jetstream.domain || !jetstream.enabled => Place::Elsewhere,
-            _ if is_single => Place::Here,
-            _ => Place::Cluster,
+        let place = if !jetstream.enabled || named.is_some_and(|named| *named != jetstream.domain) {
+            Place::Elsewhere
+        } else if options.cluster.port == 0 && !jetstream.will_extend() {
+            Place::Here
+        } else {
+            Place::Cluster
         };
         let replicas = streams::replicas(ctx.hub.env.net(), &options).await;
         let name = &account.name;
@@ -188,7 +189,6 @@ impl Sessions {
         opened.inspect_err(|_| new.stop())?;
         if !is_standalone {
             new.api.hand_overs.expect();
-            new.user_streams.await_known(&new.api).await;
         }
         let sweeper = new.clone();
         new.spawn(async move { sweeper.retained.sweep_markers(&sweeper.api).await });
