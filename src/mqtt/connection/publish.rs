@@ -5,7 +5,7 @@
 
 use super::Connection;
 use super::ended::Ended;
-use super::unconfirmed::Destination;
+use super::unconfirmed::{Destination, once};
 use crate::base::Mono;
 use crate::base::limits::MQTT_ALIASES_MAX;
 use crate::base::text::quote;
@@ -231,13 +231,18 @@ impl Connection {
                 let destination = Destination::of(&link.sessions, mapped.subject, &result);
                 *last = (mapped.subject.into(), destination);
             }
-            if let Some(destination) = &last.1
-                && let Some((reply, live)) =
-                    self.expect_confirmation(&mapped, &live, (cause, request), destination)
+            // A stream that this server cannot know of may get the message again from another one.
+            if last.1.is_some()
+                || qos == 2 && !link.sessions.user_streams.knows_all(&link.sessions.api)
             {
-                let at = publication.at;
+                let live = once(link, &live, cause);
+                let reply = match &last.1 {
+                    Some(to) => self.expect_confirmation(&mapped, &live, (cause, request), to),
+                    None => request.map(|(_, reply)| reply),
+                };
+                let (at, reply) = (publication.at, reply.unwrap_or_default());
                 messages.truncate(at);
-                publication = write(messages, subject, reply.as_bytes(), (live, payload));
+                publication = write(messages, subject, reply.as_bytes(), (&live, payload));
             }
         }
         if qos > 0 {

@@ -16,6 +16,7 @@ use crate::mqtt::hand_over::{Leader, subscriptions};
 use crate::mqtt::names::mark_once;
 use crate::mqtt::session::table::Sessions;
 use crate::mqtt::user_streams::UserStreams;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,17 @@ impl Destination {
     }
 }
 
+/// The headers of a live message for the user's stream. One with QoS 2 gets an id, so that it is stored once.
+pub(super) fn once<'a>(link: &Link, headers: &'a [u8], cause: Cause) -> Cow<'a, [u8]> {
+    let (Link { sessions, session }, mut headers) = (link, Cow::from(headers));
+    if let Cause::Release(seq) = cause {
+        // A stream that imports the message may get those of other accounts and domains, too.
+        let client = format!("{} {} {}", sessions.api.account.name, sessions.domain, session.id);
+        mark_once(headers.to_mut(), &format!("{}-", short_hash(&client)), seq);
+    }
+    headers
+}
+
 /// A message that its stream has not confirmed.
 #[derive(Debug)]
 struct Sent {
@@ -47,7 +59,7 @@ struct Sent {
     destination: Destination,
     /// Its subject after mappings.
     subject: Box<[u8]>,
-    headers: Vec<u8>,
+    headers: Box<[u8]>,
     payload: Box<[u8]>,
     /// When it was last sent.
     at: Mono,
@@ -87,16 +99,15 @@ impl Drop for Unconfirmed {
 
 impl Connection {
     /// Awaits the stream's answer to a message that is about to be delivered with these `headers`.
-    /// Returns the reply subject and the headers that it needs for that. A `request` has a number
-    /// and a reply subject already.
+    /// Returns the reply subject that it needs for that. A `request` has a number and one already.
     pub(super) fn expect_confirmation(
         &mut self,
         message: &Message<'_>,
         headers: &[u8],
         (cause, request): (Cause, Option<(u64, String)>),
         destination: &Destination,
-    ) -> Option<(String, &[u8])> {
-        let Link { sessions, session } = self.link.as_ref()?;
+    ) -> Option<String> {
+        let sessions = &self.link.as_ref()?.sessions;
         let api = &sessions.api;
         let all = self.unconfirmed.get_or_insert_with(|| {
             let (sessions, rng) = (sessions.clone(), api.hub.rng());
@@ -107,18 +118,13 @@ impl Connection {
             let number = all.rng.next_u64() >> 2;
             (number, UserStreams::reply(api, number))
         });
-        let mut headers = headers.to_vec();
-        if let Cause::Release(seq) = cause {
-            // A stream that imports the message may get those of other accounts and domains, too.
-            let client = format!("{} {} {}", api.account.name, sessions.domain, session.id);
-            mark_once(&mut headers, &format!("{}-", short_hash(&client)), seq);
-        }
         sessions.user_streams.expect(number, &self.client.endpoint, &destination.stream);
         self.client.withhold();
-        let (subject, payload) = (message.subject.into(), message.payload.into());
+        let [subject, headers, payload] =
+            [message.subject, headers, message.payload].map(Box::from);
         let (destination, at) = (destination.clone(), api.hub.env.clock().now());
         all.sent.push_back(Sent { number, cause, destination, subject, headers, payload, at });
-        Some((reply, &all.sent.back()?.headers))
+        Some(reply)
     }
 
     /// Whether this server has yet to learn which streams of the user there are.

@@ -36,6 +36,8 @@ pub(crate) struct Watch {
 #[derive(Debug, Default)]
 struct Watched {
     missed: u8,
+    /// Whether it has written a record since the last ping was sent, as after its restart.
+    has_written: bool,
     /// The end of the stream before the last ping that it missed. A later record may be of its next run.
     silent_after: u64,
     /// Hash and sequence of the records taken from it. It may only have been cut off, and must then
@@ -59,14 +61,17 @@ impl Watch {
     /// Notes that a server has written a record. One that counts as gone may fail again before a ping.
     pub(crate) fn note_write(&self, server: &str) {
         self.add(server);
-        if self.servers.lock().get(server).is_some_and(|one| one.missed >= MISSED_MAX) {
-            self.search_again();
+        if let Some(watched) = self.servers.lock().get_mut(server) {
+            watched.has_written = true;
+            if watched.missed >= MISSED_MAX {
+                self.search_again();
+            }
         }
     }
 
-    /// Whether a server has missed its last ping.
+    /// Whether a server has missed its last ping, and has not been heard of since.
     pub(super) fn is_silent(&self, server: &str) -> bool {
-        self.servers.lock().get(server).is_some_and(|one| one.missed > 0)
+        self.servers.lock().get(server).is_some_and(|one| one.missed > 0 && !one.has_written)
     }
 
     /// Starts watching a server, which must be one that answers pings.
@@ -152,6 +157,9 @@ impl Sessions {
         } else {
             0
         };
+        if let Some(watched) = self.watch.servers.lock().get_mut(server) {
+            watched.has_written = false;
+        }
         let answers = self.api.ping(server).await;
         let taken = {
             let mut servers = self.watch.servers.lock();
