@@ -9,12 +9,12 @@
 
 use super::call::Call;
 use super::lock::{Mutex, Rank};
-use super::{long_step, tasks};
-use std::cell::Cell;
-use std::sync::atomic::Ordering::Relaxed;
+use super::long_step;
+use super::tasks::{self, Yielded};
+use std::cell::{Cell, RefCell};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
-use std::task::Waker;
 use std::thread::{self, Thread};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -29,6 +29,8 @@ const TICKS_UNTIL_STALLED: u32 = 80;
 
 thread_local! {
     static IS_IN_STEP: Cell<bool> = const { Cell::new(false) };
+    /// The steps of this thread, for each server that it has worked for.
+    static STEPS: RefCell<Vec<(Weak<Shared>, Arc<Steps>)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Whether work may wait for the disk, or for a lock that is held over a file call.
@@ -76,6 +78,8 @@ struct Shared {
     state: Mutex<State>,
     is_slow: AtomicBool,
     is_stalled: AtomicBool,
+    /// Whether the watching thread waits for a step.
+    is_asleep: AtomicBool,
     /// The runtime's workers; 0 before the first step.
     workers: AtomicUsize,
     /// Workers that are inside a file call.
@@ -86,22 +90,26 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    steps: Vec<Step>,
-    /// Counts the steps.
-    begun: u64,
-    /// The steps up to this number were there at the last look.
-    seen: u64,
-    /// Those up to this one are overdue.
-    overdue: u64,
-    /// The watching thread, while it waits for a step.
-    asleep: Option<Thread>,
+    /// Those of each thread, and their count at the last look.
+    threads: Vec<(Arc<Steps>, u64)>,
+    watcher: Option<Thread>,
 }
 
+/// The steps of one thread. There are several for each message, so a step takes no lock, and writes
+/// nothing that other threads write.
 #[derive(Debug)]
-struct Step {
-    number: u64,
-    /// Tasks that only its worker would wake.
-    yielded: Vec<Waker>,
+#[repr(align(64))]
+struct Steps {
+    /// Counts their beginnings and ends, so it is odd during one.
+    count: AtomicU64,
+    /// The count of the last one that was overdue.
+    overdue: AtomicU64,
+    /// Tasks that only this thread would wake.
+    yielded: Yielded,
+}
+
+fn is_under_way(count: u64) -> bool {
+    count % 2 == 1
 }
 
 impl Default for Shared {
@@ -110,6 +118,7 @@ impl Default for Shared {
             state: Mutex::new(Rank::Leaf, State::default()),
             is_slow: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
+            is_asleep: AtomicBool::new(false),
             workers: AtomicUsize::new(0),
             pinned: AtomicUsize::new(0),
             writes: Default::default(),
@@ -119,12 +128,12 @@ impl Default for Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.state.get_mut().asleep.iter().for_each(Thread::unpark);
+        self.state.get_mut().watcher.iter().for_each(Thread::unpark);
     }
 }
 
 impl DiskWatch {
-    /// Whether a step is overdue, or too many workers are in one. A new one may then take as long.
+    /// Whether a step is overdue, or too many workers are in a file call. A new one may then take as long.
     #[inline]
     pub(crate) fn is_slow(&self) -> bool {
         self.0.is_slow.load(Relaxed)
@@ -147,19 +156,29 @@ impl DiskWatch {
     }
 
     fn watched(&self, work: &mut dyn FnMut()) {
-        struct Ended<'a>(&'a Shared, u64);
+        struct Ended<'a>(&'a Shared, &'a Steps);
         impl Drop for Ended<'_> {
             fn drop(&mut self) {
                 IS_IN_STEP.set(false);
-                self.0.end(self.1);
+                let count = self.1.count.fetch_add(1, SeqCst);
+                if self.1.overdue.load(SeqCst) == count {
+                    self.0.judge(&self.0.state.lock());
+                }
             }
         }
-        if self.0.workers.load(Relaxed) == 0 {
-            self.start();
-        }
-        let _ended = Ended(&self.0, self.0.begin());
-        IS_IN_STEP.set(true);
-        work();
+        // Steps do not nest.
+        STEPS.with_borrow_mut(|all| {
+            let known = all.iter().position(|(of, _)| of.as_ptr() == Arc::as_ptr(&self.0));
+            let at = known.unwrap_or_else(|| self.enlist(all));
+            let steps = &all[at].1;
+            steps.count.fetch_add(1, SeqCst);
+            let _ended = Ended(&self.0, steps);
+            if self.0.is_asleep.load(SeqCst) && self.0.is_asleep.swap(false, SeqCst) {
+                self.0.state.lock().watcher.iter().for_each(Thread::unpark);
+            }
+            IS_IN_STEP.set(true);
+            work();
+        });
     }
 
     /// Runs a file call, so that some workers are always left for the network.
@@ -169,15 +188,23 @@ impl DiskWatch {
         call.result().expect("it has run")
     }
 
+    /// Has the steps of this thread watched. Returns their place among `all`.
     #[cold]
-    fn start(&self) {
+    fn enlist(&self, all: &mut Vec<(Weak<Shared>, Arc<Steps>)>) -> usize {
+        let steps = Steps { count: 0.into(), overdue: 0.into(), yielded: tasks::yielded() };
+        let (steps, mut state) = (Arc::new(steps), self.0.state.lock());
+        state.threads.push((steps.clone(), 0));
         if self.0.workers.swap(tasks::workers(), Relaxed) == 0 {
             let (shared, runtime) = (Arc::downgrade(&self.0), Handle::current());
-            // Without the thread, only the number of steps makes the disk slow.
-            let _ = thread::Builder::new()
+            // Without the thread, only the number of file calls makes the disk slow.
+            let watcher = thread::Builder::new()
                 .name("disk watch".to_owned())
                 .spawn(move || watch(&shared, &runtime));
+            state.watcher = watcher.ok().map(|it| it.thread().clone());
         }
+        all.retain(|(of, _)| of.strong_count() > 0);
+        all.push((Arc::downgrade(&self.0), steps));
+        all.len() - 1
     }
 }
 
@@ -186,44 +213,28 @@ pub(super) fn is_in_step() -> bool {
     IS_IN_STEP.get()
 }
 
-/// Counts something until it is dropped.
-struct Counted<'a>(&'a AtomicUsize);
+/// A worker inside a file call.
+struct Pinned<'a>(&'a Shared);
 
-impl Drop for Counted<'_> {
+impl Drop for Pinned<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Relaxed);
+        if self.0.pinned.fetch_sub(1, Relaxed) == self.0.pinned_max().max(1) {
+            self.0.judge(&self.0.state.lock());
+        }
     }
 }
 
 impl Shared {
-    fn begin(&self) -> u64 {
-        let yielded = tasks::swap_yielded(Vec::new());
-        let mut state = self.state.lock();
-        state.begun += 1;
-        let (number, asleep) = (state.begun, state.asleep.take());
-        state.steps.push(Step { number, yielded });
-        self.judge(&state);
-        drop(state);
-        asleep.iter().for_each(Thread::unpark);
-        number
-    }
-
-    fn end(&self, number: u64) {
-        let mut state = self.state.lock();
-        let at = state.steps.iter().position(|step| step.number == number);
-        let step = at.map(|at| state.steps.remove(at));
-        self.judge(&state);
-        drop(state);
-        tasks::swap_yielded(step.map(|step| step.yielded).unwrap_or_default());
-    }
-
     fn pinned_max(&self) -> usize {
         self.workers.load(Relaxed) * 3 / 4
     }
 
     fn judge(&self, state: &State) {
-        let is_slow = state.steps.first().is_some_and(|oldest| oldest.number <= state.overdue)
-            || state.steps.len() >= 2 * self.workers.load(Relaxed)
+        let is_overdue = |(steps, _): &(Arc<Steps>, u64)| {
+            let count = steps.count.load(SeqCst);
+            is_under_way(count) && steps.overdue.load(SeqCst) == count
+        };
+        let is_slow = state.threads.iter().any(is_overdue)
             || self.pinned.load(Relaxed) >= self.pinned_max().max(1);
         // All connections read it, so it is not written for nothing.
         if is_slow != self.is_slow.load(Relaxed) {
@@ -246,7 +257,7 @@ impl Shared {
             return call();
         }
         let others = self.pinned.fetch_add(1, Relaxed);
-        let pinned = Counted(&self.pinned);
+        let pinned = Pinned(self);
         if others + 1 == self.pinned_max() {
             self.judge(&self.state.lock());
         }
@@ -261,19 +272,28 @@ impl Shared {
     /// Looks at the steps. Returns false if there was none since the last look; the next one then
     /// unparks this thread.
     fn look(&self, runtime: &Handle, is_writing: bool) -> bool {
+        // Set before the look, so that a step which begins after it sees that.
+        self.is_asleep.store(true, SeqCst);
         let mut state = self.state.lock();
-        let State { steps, begun, seen, overdue, asleep } = &mut *state;
-        if steps.is_empty() && begun == seen && !is_writing {
-            *asleep = Some(thread::current());
-            return false;
+        let (mut was_used, mut has_steps, mut late) = (is_writing, false, Vec::new());
+        // Threads end.
+        state.threads.retain(|(steps, _)| Arc::strong_count(steps) > 1);
+        for (steps, seen) in &mut state.threads {
+            let count = steps.count.load(SeqCst);
+            if is_under_way(count) && count == *seen {
+                steps.overdue.store(count, SeqCst);
+                late.push(steps.yielded.clone());
+            }
+            has_steps |= is_under_way(count);
+            was_used |= std::mem::replace(seen, count) != count;
         }
-        (*overdue, *seen) = (*seen, *begun);
-        let late = steps.iter_mut().filter(|step| step.number <= *overdue);
-        let yielded: Vec<_> = late.flat_map(|step| std::mem::take(&mut step.yielded)).collect();
-        let has_steps = !steps.is_empty();
         self.judge(&state);
         drop(state);
-        yielded.into_iter().for_each(Waker::wake);
+        if !was_used && !has_steps {
+            return false;
+        }
+        self.is_asleep.store(false, SeqCst);
+        late.iter().for_each(Yielded::wake);
         if has_steps {
             // The worker of a step may be the one that watched sockets and timers. A new task wakes
             // another one, which takes that over, and the tasks in its queue.

@@ -33,6 +33,8 @@ const HAND_OVER: Duration = Duration::from_micros(500);
 thread_local! {
     /// Whether this thread is polling a task, outside of [`run`].
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
+    /// Whether the runtime of that poll has workers that can move, once that was asked.
+    static CAN_MOVE: Cell<Option<bool>> = const { Cell::new(None) };
     /// Units of work since the clock was read.
     static UNITS: Cell<usize> = const { Cell::new(0) };
     /// Units of work before that.
@@ -54,6 +56,7 @@ pub(super) fn watch<T>(poll: impl FnOnce() -> T) -> T {
     }
     IS_POLLING.set(true);
     LONG_AT.set(None);
+    CAN_MOVE.set(None);
     let _ended = Ended;
     poll()
 }
@@ -99,8 +102,13 @@ pub(super) fn is_polling() -> bool {
 
 /// Whether this thread polls a task on a runtime whose workers can move.
 pub(super) fn has_worker() -> bool {
-    IS_POLLING.get()
-        && Handle::try_current().is_ok_and(|own| own.runtime_flavor() == RuntimeFlavor::MultiThread)
+    let ask = || {
+        let can_move = Handle::try_current()
+            .is_ok_and(|own| own.runtime_flavor() == RuntimeFlavor::MultiThread);
+        CAN_MOVE.set(Some(can_move));
+        can_move
+    };
+    IS_POLLING.get() && CAN_MOVE.get().unwrap_or_else(ask)
 }
 
 /// Runs `work` on this thread, while another one goes on with its worker.

@@ -6,9 +6,10 @@
 //! Tasks reach tokio as trait objects, since it compiles its task machinery anew for each type.
 
 use super::container::cores;
+use super::lock::{Mutex, Rank};
 use super::{Env, long_step, sim};
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -24,8 +25,7 @@ use tokio::task::JoinHandle;
 const EVENT_INTERVAL: u32 = 8;
 
 thread_local! {
-    /// The tasks that have yielded last on this worker, the latest at the end.
-    static YIELDED: RefCell<Vec<Waker>> = const { RefCell::new(Vec::new()) };
+    static YIELDED: Yielded = Yielded(Arc::new(Mutex::new(Rank::Leaf, Vec::new())));
     /// See [`note_woken`].
     static HAS_WOKEN: Cell<bool> = const { Cell::new(false) };
 }
@@ -68,18 +68,29 @@ pub(crate) async fn yield_now() {
 
 fn note_yielded(task: &Waker) {
     if long_step::has_worker() {
-        YIELDED.with_borrow_mut(|yielded| {
-            if yielded.len() >= 2 * EVENT_INTERVAL as usize {
-                yielded.remove(0);
-            }
+        let oldest = YIELDED.with(|yielded| {
+            let mut yielded = yielded.0.lock();
             yielded.push(task.clone());
+            (yielded.len() > 2 * EVENT_INTERVAL as usize).then(|| yielded.remove(0))
         });
+        drop(oldest);
     }
 }
 
-/// Replaces the tasks that have yielded last on this thread.
-pub(super) fn swap_yielded(tasks: Vec<Waker>) -> Vec<Waker> {
-    YIELDED.replace(tasks)
+/// The tasks that have yielded last on one thread, the latest at the end.
+#[derive(Clone, Debug)]
+pub(super) struct Yielded(Arc<Mutex<Vec<Waker>>>);
+
+impl Yielded {
+    pub(super) fn wake(&self) {
+        let tasks = std::mem::take(&mut *self.0.lock());
+        tasks.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Those of this thread.
+pub(super) fn yielded() -> Yielded {
+    YIELDED.with(Yielded::clone)
 }
 
 /// Notes that this poll has woken a task that others need. The runtime keeps that task for this
@@ -242,6 +253,7 @@ impl Future for Counted {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        HAS_WOKEN.set(false);
         HAS_WOKEN.set(false);
         long_step::watch(|| self.task.as_mut().poll(cx))
     }

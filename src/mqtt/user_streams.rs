@@ -1,10 +1,11 @@
 //! The user's own streams that store messages of MQTT clients, and their acknowledgements.
 //!
-//! A server with JetStream knows the streams of its domain. Any other asks for the stream when a
-//! message matches a subscription of another server that it has not asked about. So does a member of
-//! a cluster whose JetStream has stopped or is starting, after it has asked for all streams once.
+//! A server with JetStream knows the streams of its domain. Any other asks for the stream before a
+//! message goes to a subscription of another server that it has not asked about. A member of a cluster
+//! whose JetStream has stopped or is starting asks for all streams.
 
 use super::api::{self, Api, ApiError, kind};
+use super::hand_over::subscriptions;
 use super::session::table::Sessions;
 use crate::base::Mono;
 use crate::base::limits::MQTT_LISTED_STREAMS_MAX;
@@ -17,11 +18,12 @@ use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
 use hashbrown::HashMap;
 use serde::Deserialize;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The pause after each question about a subject, and how long its answer holds.
+/// The pause after a question that is repeated, and how long an answer holds.
 const QUESTIONS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+const NAMES: &str = "STREAM.NAMES";
 
 /// What an account's clients need of the user's streams.
 #[derive(Debug)]
@@ -58,8 +60,9 @@ struct Awaited {
 #[derive(Debug, Default)]
 struct Learned {
     streams: Vec<Info>,
-    /// When it was last asked for the sake of a subscription, by that one's subject.
-    asked: HashMap<Box<[u8]>, Mono>,
+    /// When it was last asked for the sake of a subscription, by that one's address.
+    asked: HashMap<usize, (Weak<Subscription>, Mono)>,
+    /// Whether a task is renewing an answer.
     is_asking: bool,
     /// Whether the list of all streams was whole, once it was asked for.
     is_whole: Option<bool>,
@@ -70,6 +73,25 @@ struct Learned {
 struct Info {
     config: StreamConfig,
     domain: String,
+}
+
+impl Learned {
+    fn stream_for(&self, to: &[u8]) -> Option<Acknowledger> {
+        self.streams.iter().find_map(|it| Acknowledger::of(&it.config, &it.domain, to))
+    }
+
+    fn asked_at(&self, sub: &Arc<Subscription>) -> Option<Mono> {
+        self.asked.get(&Arc::as_ptr(sub).addr()).map(|(_, at)| *at)
+    }
+
+    fn note_asked(&mut self, subs: &[Arc<Subscription>], now: Mono) {
+        if self.asked.len() + subs.len() > self.asked.capacity() {
+            self.asked.retain(|_, (sub, _)| sub.strong_count() > 0);
+            self.asked.reserve(self.asked.len());
+        }
+        self.asked
+            .extend(subs.iter().map(|sub| (Arc::as_ptr(sub).addr(), (Arc::downgrade(sub), now))));
+    }
 }
 
 impl UserStreams {
@@ -98,6 +120,12 @@ impl UserStreams {
             learned.streams.clear();
         }
         !is_known && learned.is_whole.is_none()
+    }
+
+    /// Whether this server knows only the streams that it has asked for.
+    #[inline]
+    pub(super) fn are_elsewhere(&self) -> bool {
+        self.place == Place::Elsewhere
     }
 
     /// Whether a stream that is not found is not there.
@@ -205,48 +233,67 @@ impl Sessions {
         to: &[u8],
         subs: Vec<&Arc<Subscription>>,
     ) -> Option<Acknowledger> {
-        let may_pass = |sub: &&Arc<Subscription>| {
-            sub.endpoint().upgrade().is_some_and(|link| link.may_forward(to, &[]))
-        };
-        if !subs.is_empty() && !subs.iter().any(may_pass) {
+        if !subs.is_empty() && !subs.iter().any(|sub| leads_to(sub, to)) {
             return None;
         }
         let now = self.api.hub.env.clock().now();
         let mut learned = self.user_streams.learned.lock();
-        let stream =
-            learned.streams.iter().find_map(|it| Acknowledger::of(&it.config, &it.domain, to));
-        let is_fresh = |at: &Mono| now.since(*at) < QUESTIONS.1;
-        let has_news =
-            subs.iter().any(|sub| !learned.asked.get(sub.subject()).is_some_and(is_fresh));
+        let stream = learned.stream_for(to);
+        // A new stream may have the subscription that a client had before.
+        let is_old = |sub| learned.asked_at(sub).is_none_or(|at| now.since(at) >= QUESTIONS.1);
         // Without its subscription, the stream has no leader or is gone.
-        let is_in_doubt = stream
-            .as_ref()
-            .is_some_and(|it| subs.iter().all(|sub| sub.subject() != it.pattern.as_bytes()));
-        if (has_news || is_in_doubt) && !std::mem::replace(&mut learned.is_asking, true) {
-            learned.asked.retain(|_, at| is_fresh(at));
-            learned.asked.extend(subs.iter().map(|sub| (sub.subject().into(), now)));
+        let lacks_leader =
+            |it: &Acknowledger| subs.iter().all(|sub| sub.subject() != it.pattern.as_bytes());
+        let is_due = subs.iter().copied().any(is_old) || stream.as_ref().is_some_and(lacks_leader);
+        if is_due && !std::mem::replace(&mut learned.is_asking, true) {
             drop(learned);
-            let (sessions, to) = (self.clone(), String::from_utf8_lossy(to).into_owned());
-            self.spawn(async move { sessions.learn(&to).await });
+            let (sessions, to) = (self.clone(), to.to_vec());
+            self.spawn(async move {
+                sessions.learn(&to).await;
+                sessions.api.hub.env.clock().sleep(QUESTIONS.0).await;
+                sessions.user_streams.learned.lock().is_asking = false;
+            });
         }
         stream
     }
 
-    async fn learn(&self, to: &str) {
-        if let Ok(found) = ask_for_stream(&self.api, to).await {
-            let is_outdated = |known: &Info| {
-                found.as_ref().is_some_and(|found| found.config.name == known.config.name)
-                    || Acknowledger::of(&known.config, "", to.as_bytes()).is_some()
-            };
-            let streams = &mut self.user_streams.learned.lock().streams;
-            streams.retain(|known| !is_outdated(known));
-            streams.extend(
-                found.filter(|it| Acknowledger::of(&it.config, "", to.as_bytes()).is_some()),
-            );
-        }
-        self.api.hub.env.clock().sleep(QUESTIONS.0).await;
-        self.user_streams.learned.lock().is_asking = false;
+    /// Whether a message to `to` might go to a stream that this server has not [learned](Self::learn) of.
+    pub(super) fn has_to_learn(&self, to: &[u8]) -> bool {
+        let subs = self.remote_subscriptions(to);
+        let learned = self.user_streams.learned.lock();
+        subs.iter().any(|sub| learned.asked_at(sub).is_none()) && learned.stream_for(to).is_none()
     }
+
+    fn remote_subscriptions(&self, to: &[u8]) -> Vec<Arc<Subscription>> {
+        let mut subs = subscriptions(&self.api.account, to);
+        subs.retain(|sub| sub.kind().is_server());
+        subs
+    }
+
+    /// Asks for the stream that stores messages to `to`, if this server may.
+    pub(super) async fn learn(&self, to: &[u8]) {
+        let (api, subs) = (&self.api, self.remote_subscriptions(to));
+        let question = api.subject(NAMES, &[]).unwrap_or_default().into_bytes();
+        let links = self.remote_subscriptions(&question);
+        // A leaf connection drops what its permissions deny, and nobody would answer.
+        let found = match links.is_empty() || links.iter().any(|sub| leads_to(sub, &question)) {
+            true => ask_for_stream(api, &String::from_utf8_lossy(to)).await.ok(),
+            false => None,
+        };
+        let mut learned = self.user_streams.learned.lock();
+        learned.note_asked(&subs, api.hub.env.clock().now());
+        if let Some(found) = found {
+            let takes = |info: &Info| Acknowledger::of(&info.config, "", to).is_some();
+            let is_same = |known: &Info| found.iter().any(|it| it.config.name == known.config.name);
+            learned.streams.retain(|known| !takes(known) && !is_same(known));
+            learned.streams.extend(found.filter(takes));
+        }
+    }
+}
+
+/// Whether the permissions of its link let a message to `to` reach another server's subscription.
+fn leads_to(sub: &Subscription, to: &[u8]) -> bool {
+    sub.endpoint().upgrade().is_some_and(|link| link.may_forward(to, &[]))
 }
 
 /// Adds the account's streams to `found`. Returns whether none is missing.
@@ -279,7 +326,7 @@ async fn ask_for_stream(api: &Api, subject: &str) -> Result<Option<Info>, ApiErr
         streams: Option<Vec<String>>,
     }
     let request = serde_json::json!({ "subject": subject });
-    let names: Names = api.request(kind::STREAM_NAMES, "STREAM.NAMES", &[], &request).await?;
+    let names: Names = api.request(kind::STREAM_NAMES, NAMES, &[], &request).await?;
     let Some(name) = names.streams.unwrap_or_default().pop() else { return Ok(None) };
     api.request(kind::STREAM_INFO, "STREAM.INFO", &[&name], &()).await.map(Some)
 }

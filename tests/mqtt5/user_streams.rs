@@ -77,6 +77,17 @@ fn a_sensor_that_hangs_up_loses_nothing_to_the_rate_limit() {
 }
 
 #[test]
+fn a_device_that_waits_gets_its_pings_answered() {
+    let broker = Broker::start();
+    create(&mut broker.client("all"), json!({"metadata": {"ext.rate.bytes": "1"}}));
+    let mut device = Hello::new("device").keep_alive(4).connect(&broker);
+    let message = Message::new("readings/a", &"x".repeat(1000), 1);
+    device.post(&message);
+    device.send(&[message.encode(true), message.encode(true)].concat());
+    (0..2).for_each(|_| device.is_quiet());
+}
+
+#[test]
 fn a_message_that_dies_with_the_leader_of_the_users_stream_goes_to_the_next_one() {
     for qos in [1, 2] {
         let brokers = brokers();
@@ -184,7 +195,7 @@ fn a_leaf_node_without_jetstream_waits_for_the_stream_of_its_hub() {
         Some(Hello::new("device").answer(&edge)).filter(|it| it.code == 0)
     });
     let message = Message::new("readings/a", "21.5", 1);
-    eventually("it has asked for the stream", || (device.post(&message) == 0x97).then_some(()));
+    assert_eq!([0; 2].map(|_| device.post(&message)), [0, 0x97]);
     nats.api_ok("STREAM.DELETE.READINGS", &Value::Null);
     assert_eq!(device.post(&message), 0);
 }

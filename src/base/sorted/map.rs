@@ -280,7 +280,10 @@ impl<K, V> SortedMap<K, V> {
 
 impl<K: Ord, V> SortedMap<K, V> {
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        match self.search(&key) {
+        // Keys that ascend, as sequences and times do, need no search.
+        let is_last =
+            self.chunks.last().and_then(|chunk| chunk.last()).is_some_and(|it| it.0 < key);
+        match if is_last { Err(self.end()) } else { self.search(&key) } {
             Ok(at) => Some(std::mem::replace(self.value_at(at), value)),
             Err(at) => {
                 self.insert_at(at, (key, value));

@@ -328,7 +328,11 @@ impl Api {
 
     /// The subject of a request: `$JS.API.`, the operation, and the names of a stream and a
     /// consumer. Those may come from records and answers, which clients can write.
-    fn subject(&self, operation: &'static str, names: &[&str]) -> Result<String, ApiError> {
+    pub(super) fn subject(
+        &self,
+        operation: &'static str,
+        names: &[&str],
+    ) -> Result<String, ApiError> {
         names.iter().try_fold(format!("{}{operation}", self.prefix), |subject, name| match is_name(
             name,
         ) {

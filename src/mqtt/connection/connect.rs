@@ -123,6 +123,7 @@ impl Connection {
         self.client.set_max_inflight(max_ack_pending(options));
         self.client.enter(link.clone());
         (self.link, self.will) = (Some(link.clone()), connect.will.take().map(Box::new));
+        self.pings.keep_alive_s = connect.keep_alive_s;
         if connect.keep_alive_s > 0 {
             client.expect_every(Duration::from_millis(u64::from(connect.keep_alive_s) * 1500));
         }

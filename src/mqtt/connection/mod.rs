@@ -13,6 +13,7 @@
 //! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
 //! routes.rs       the NATS subscriptions and consumers behind them
 //! matches.rs      the retained messages that a SUBSCRIBE gets
+//! pings.rs        PINGREQ
 //! leave.rs        DISCONNECT, and the end of a connection
 //! ended.rs        why it ends
 //! ```
@@ -21,6 +22,7 @@ mod connect;
 pub(super) mod ended;
 mod leave;
 mod matches;
+mod pings;
 pub(super) mod publish;
 mod recall;
 mod routes;
@@ -47,11 +49,11 @@ use crate::conn::client::{Client, Identified};
 use crate::conn::context::Context;
 use crate::conn::input::{poll_once, until_closed};
 use crate::conn::websocket::{self, Upgraded};
-use crate::wire::mqtt::answer::PINGRESP;
 use crate::wire::mqtt::{
     Ack, Malformed, Publish, Reason, Split, Version, Will, kind, split, split_3_1,
 };
 use ended::{Ended, too_large};
+use pings::Pings;
 use publish::Outlet;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -112,6 +114,7 @@ pub(super) struct Connection {
     resume: bool,
     /// Length of the packet at the front of `input`; 0 if unknown.
     need: usize,
+    pings: Pings,
     /// What is left of [`LAST_READS`].
     last_reads: u8,
 }
@@ -124,8 +127,8 @@ enum Turn {
     Packet(u8, Vec<u8>),
     /// The reader must wait until the client's messages are stored.
     Settle,
-    /// The next message must wait until the server knows the user's streams.
-    Streams,
+    /// The next message must wait until the server knows the user's streams, or that of this subject.
+    Streams(Option<Vec<u8>>),
     /// A consumer has lost deliveries.
     Recall,
     /// The settings changed.
@@ -229,6 +232,7 @@ impl Connection {
             unconfirmed: None,
             refusal: None,
             has_no_local: false,
+            pings: Pings::default(),
             last_reads: LAST_READS,
             refuses_qos2: options.reject_qos2_pub,
             downgrades_qos2: options.downgrade_qos2_sub,
@@ -256,7 +260,7 @@ impl Connection {
                     Ok(())
                 }
                 Turn::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,
-                Turn::Settle | Turn::Streams | Turn::Recall => Box::pin(self.wait(turn)).await,
+                Turn::Settle | Turn::Streams(_) | Turn::Recall => Box::pin(self.wait(turn)).await,
                 Turn::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
                     self.follow_identity()
@@ -474,7 +478,7 @@ impl Connection {
     ) -> Result<Option<Turn>, Ended> {
         self.need = 0;
         let (mut until_look, mut is_first_to_ack) = (PACKETS_PER_LOOK, true);
-        let throttle = self.inner.who.client.throttle();
+        let (throttle, mut last_topic) = (self.inner.who.client.throttle(), &b""[..]);
         while let Some(first) = data.get(*used) {
             if until_look == 0 {
                 if self.inner.who.hub.env.clock().now() >= outlet.now.after(TURN_TIME) {
@@ -489,8 +493,7 @@ impl Connection {
                 let other = Malformed::NotConnect(first & 0xf0);
                 return Err(if websocket { Malformed::Websocket } else { other }.into());
             }
-            let next = if self.is_3_1 { split_3_1(rest) } else { split(self.version, rest) };
-            let (kind, flags, body, len) = match next? {
+            let (kind, flags, body, len) = match self.split(rest)? {
                 Split::Packet { kind, flags, body, len } => (kind, flags, body, len),
                 Split::Incomplete { need, .. } => {
                     self.check_size(need)?;
@@ -501,7 +504,7 @@ impl Connection {
             self.check_size(len)?;
             let needs_ack = kind == kind::PUBREL || kind == kind::PUBLISH && flags >> 1 & 3 == 1;
             if needs_ack && std::mem::take(&mut is_first_to_ack) && self.lacks_streams() {
-                return Ok(Some(Turn::Streams));
+                return Ok(Some(Turn::Streams(None)));
             }
             match kind {
                 kind::PUBLISH => {
@@ -514,6 +517,12 @@ impl Connection {
                     {
                         // The stream would take it for a copy of the message that is being released.
                         return Ok(Some(Turn::Settle));
+                    }
+                    if packet.qos > 0
+                        && std::mem::replace(&mut last_topic, packet.topic) != packet.topic
+                        && let Some(subject) = self.unasked_subject(packet.topic)
+                    {
+                        return Ok(Some(Turn::Streams(Some(subject))));
                     }
                     // Properties count, since they become headers.
                     if let Some(throttle) = &throttle
@@ -550,6 +559,11 @@ impl Connection {
             }
         }
         Ok(None)
+    }
+
+    #[inline]
+    fn split<'a>(&self, input: &'a [u8]) -> Result<Split<'a>, Malformed> {
+        if self.is_3_1 { split_3_1(input) } else { split(self.version, input) }
     }
 
     /// Rejects an oversized packet by its declared length, before buffering it.
@@ -600,8 +614,7 @@ impl Connection {
             kind::SUBSCRIBE => self.subscribe(body).await,
             kind::UNSUBSCRIBE => self.unsubscribe(body).await,
             kind::PINGREQ => {
-                self.trace_in("PINGREQ", String::new);
-                self.client.send(&PINGRESP);
+                self.answer_ping();
                 Ok(())
             }
             kind::DISCONNECT => self.disconnect(body),
@@ -622,7 +635,7 @@ impl Connection {
         self.inner.who.client.set_handling(true);
         let allowance = self.allowance();
         let done = match turn {
-            Turn::Streams => allowance.admit(Box::pin(self.await_streams())).await,
+            Turn::Streams(subject) => allowance.admit(Box::pin(self.await_streams(subject))).await,
             Turn::Recall => allowance.admit(Box::pin(self.recall_lost())).await,
             _ => allowance.admit(pin!(self.settle())).await,
         };

@@ -16,13 +16,14 @@ use crate::mqtt::hand_over::{Leader, subscriptions};
 use crate::mqtt::names::mark_once;
 use crate::mqtt::session::table::Sessions;
 use crate::mqtt::user_streams::UserStreams;
+use crate::wire::mqtt::topic;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The first and the longest pause before the repeat of a message whose stream has asked to wait.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
 /// The stream that a message goes to, and its leader at that time.
 #[derive(Clone, Debug)]
@@ -133,12 +134,28 @@ impl Connection {
         link.is_some_and(|Link { sessions, .. }| sessions.user_streams.needs_list(&sessions.api))
     }
 
-    /// Waits until that is no longer so.
-    pub(super) async fn await_streams(&mut self) -> Result<(), Ended> {
+    /// A subject that a message to `topic` may get, and whose stream this server has yet to ask for.
+    pub(super) fn unasked_subject(&self, topic: &[u8]) -> Option<Vec<u8>> {
+        let sessions = &self.link.as_ref()?.sessions;
+        if !sessions.user_streams.are_elsewhere() || self.client.endpoint.closing().is_some() {
+            return None;
+        }
+        let subject = topic::to_subject(topic).ok()?;
+        let mapped = sessions.api.account.mappings().and_then(|all| all.destinations(&subject));
+        let mut subjects = mapped.unwrap_or_else(|| vec![subject.to_vec()]).into_iter();
+        subjects.find(|to| sessions.has_to_learn(to))
+    }
+
+    /// Asks for the stream of a subject, or else for all.
+    pub(super) async fn await_streams(&mut self, subject: Option<Vec<u8>>) -> Result<(), Ended> {
         self.settle().await?;
         let Some(Link { sessions, .. }) = &self.link else { return Ok(()) };
         let is_over = || self.client.endpoint.closing().is_some();
-        Ok(sessions.user_streams.list(&sessions.api, is_over).await?)
+        match subject {
+            Some(to) => sessions.learn(&to).await,
+            None => sessions.user_streams.list(&sessions.api, is_over).await?,
+        }
+        Ok(())
     }
 
     /// Waits until the user's streams have stored or refused all messages, or until `is_over`.
@@ -170,6 +187,7 @@ impl Connection {
                     let has_news = || is_over() || streams.answer(number).is_some();
                     if clock.timeout(LOOK_INTERVAL, client.woken(has_news)).await.is_none() {
                         self.repeat(false);
+                        self.answer_late_pings().await;
                     }
                 }
                 Some(Err(problem)) if problem.asks_to_wait() => {
@@ -183,6 +201,7 @@ impl Connection {
                     clock.timeout(pause + extra, client.woken(&is_over)).await;
                     pause = (pause * 3 / 2).min(PAUSES.1);
                     self.repeat(true);
+                    self.answer_late_pings().await;
                 }
                 Some(answer) => {
                     if let Some((sent, problem)) = all.pop().zip(answer.err()) {

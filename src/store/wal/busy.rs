@@ -6,7 +6,8 @@
 
 use super::LogId;
 use super::record::Position;
-use crate::base::sorted::{SortedMap, SortedSet};
+use crate::base::sorted::SortedSet;
+use hashbrown::HashMap;
 
 #[derive(Clone, Copy, Debug)]
 struct Activity {
@@ -21,7 +22,7 @@ struct Activity {
 /// The busy logs.
 #[derive(Debug, Default)]
 pub struct Busy {
-    logs: SortedMap<LogId, Activity>,
+    logs: HashMap<LogId, Activity>,
     /// Whether the last mark lists other logs.
     is_changed: bool,
 }

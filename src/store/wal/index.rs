@@ -2,6 +2,7 @@
 
 use super::record::{HEADER_LEN, Kind, Operation, Position};
 use super::{Extent, LogId};
+use crate::base::sorted::SortedMap;
 use std::collections::BTreeMap;
 
 /// The place of a record, and the length of its body.
@@ -34,8 +35,8 @@ pub struct Usage {
 
 #[derive(Debug, Default)]
 struct Log {
-    entries: BTreeMap<u64, Location>,
-    values: BTreeMap<u64, Location>,
+    entries: SortedMap<u64, Location>,
+    values: SortedMap<u64, Location>,
 }
 
 /// The live records of all logs.
@@ -48,11 +49,13 @@ pub struct Index {
 impl Index {
     pub fn apply(&mut self, operation: Operation, at: Location) {
         let Operation { kind, log: id, number } = operation;
-        if matches!(kind, Kind::Entry | Kind::Value) {
+        let log = if matches!(kind, Kind::Entry | Kind::Value) {
             self.usage.entry(at.segment).or_default().live += at.size();
-            self.logs.entry(id).or_default();
-        }
-        let Some(log) = self.logs.get_mut(&id) else { return };
+            Some(self.logs.entry(id).or_default())
+        } else {
+            self.logs.get_mut(&id)
+        };
+        let Some(log) = log else { return };
         let mut free = |at: Location| {
             let usage = self.usage.get_mut(&at.segment).expect("a live record has its segment");
             (usage.live, usage.has_dead) = (usage.live - at.size(), true);
@@ -60,12 +63,10 @@ impl Index {
         match kind {
             Kind::Entry => log.entries.insert(number, at).into_iter().for_each(free),
             Kind::Value => log.values.insert(number, at).into_iter().for_each(free),
-            Kind::Truncate => {
-                log.entries.split_off(&number.saturating_add(1)).into_values().for_each(free)
-            }
-            Kind::Trim => {
-                let rest = log.entries.split_off(&number.saturating_add(1));
-                std::mem::replace(&mut log.entries, rest).into_values().for_each(free);
+            Kind::Truncate | Kind::Trim => {
+                let goes =
+                    &mut |index: &u64, _: &mut _| (*index > number) == (kind == Kind::Truncate);
+                log.entries.remove_if(goes).into_iter().for_each(|(_, at)| free(at));
             }
             Kind::Delete => {
                 log.entries.values().chain(log.values.values()).for_each(|at| free(*at));

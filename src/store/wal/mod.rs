@@ -70,7 +70,7 @@ pub struct Options {
 }
 
 /// Identifies a log. A later log of the same name has another id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LogId(u64);
 
 /// The entries of a log. Only a [`Loss`] leaves gaps between them.
