@@ -39,7 +39,7 @@ pub enum DiskUse {
     /// It cannot.
     #[default]
     Never,
-    /// It seldom does, as a Raft group in memory that saves a vote. It must not queue behind work
+    /// It seldom does, as a Raft group in memory that saves a vote in its folder. It must not queue behind work
     /// that usually does.
     Rare,
     /// It reads or writes files.
@@ -294,8 +294,8 @@ impl Shared {
         }
         self.is_asleep.store(false, SeqCst);
         late.iter().for_each(Yielded::wake);
-        if has_steps {
-            // The worker of a step may be the one that watched sockets and timers. A new task wakes
+        if !late.is_empty() {
+            // The worker of an overdue step may be the one that watched sockets and timers. A new task wakes
             // another one, which takes that over, and the tasks in its queue.
             runtime.spawn(std::future::ready(()));
         }

@@ -133,7 +133,7 @@ pub struct Group {
     dispatcher: Arc<EventDispatcher>,
     mailbox: Mailbox,
     /// Whether work under its lock may wait for the disk.
-    disk_use: DiskUse,
+    pub(in crate::jetstream) disk_use: DiskUse,
     /// Counts it among the server's groups in memory, if it is one.
     _in_memory: Option<Held>,
     state: Mutex<State>,
@@ -218,6 +218,8 @@ impl Group {
         let always_synced = ctx.options.load().sync_always && setup.storage == StorageType::File;
         let disk_use = match setup.storage {
             StorageType::File => DiskUse::Usual,
+            StorageType::Memory if node.shared_logs().is_some() => DiskUse::Never,
+            // It saves its votes in a folder.
             StorageType::Memory => DiskUse::Rare,
         };
         let account = setup.labels.get("account").unwrap_or(&system.name).clone();
@@ -273,7 +275,7 @@ impl Group {
             owner,
             dispatcher: EventDispatcher::new(me, disk_use),
             disk_use,
-            _in_memory: (disk_use == DiskUse::Rare).then(|| ctx.hub.groups_in_memory.hold()),
+            _in_memory: (disk_use < DiskUse::Usual).then(|| ctx.hub.groups_in_memory.hold()),
             mailbox: Mailbox::default(),
             state: Mutex::new(
                 Rank::Group,

@@ -31,7 +31,8 @@ mod writer;
 
 use crate::base::Env;
 use crate::base::limits::LONG_STEP_TIME;
-use crate::base::lock::Mutex;
+use crate::base::lock::{Guard, Mutex};
+use crate::base::sorted::SortedMap;
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
 use reclaim::Waste;
@@ -138,6 +139,8 @@ pub struct Wal {
     /// Held during a sync, so that the threads which wait share the next one.
     syncing: Mutex<Witness>,
     writer: Mutex<Writer>,
+    /// The values of [`Wal::put_later`].
+    later: Mutex<SortedMap<(LogId, u8), Vec<u8>>>,
 }
 
 impl Wal {
@@ -194,6 +197,23 @@ impl Wal {
         self.change(Kind::Value, log, slot.into(), value)
     }
 
+    /// Like [`Wal::put`], but never waits for the disk. The value counts from the next flush or sync on.
+    pub fn put_later(&self, log: LogId, slot: u8, value: Vec<u8>) {
+        self.later.lock().insert((log, slot), value);
+    }
+
+    /// The writer, once it has the values of [`Wal::put_later`].
+    fn whole_writer(&self) -> Result<Guard<'_, Writer>, FileError> {
+        let mut writer = self.writer.lock();
+        let later = std::mem::take(&mut *self.later.lock());
+        for ((log, slot), value) in later {
+            if writer.index.has(log) {
+                writer.change(Kind::Value, log, slot.into(), &value)?;
+            }
+        }
+        Ok(writer)
+    }
+
     /// Removes the entries after `last`.
     pub fn truncate(&self, log: LogId, last: u64) -> Result<(), FileError> {
         self.change(Kind::Truncate, log, last, &[])
@@ -205,7 +225,7 @@ impl Wal {
     }
 
     fn change(&self, kind: Kind, log: LogId, number: u64, body: &[u8]) -> Result<(), FileError> {
-        self.writer.lock().change(kind, log, number, body).map(drop)
+        self.whole_writer()?.change(kind, log, number, body).map(drop)
     }
 
     /// Reads an entry.
@@ -219,7 +239,7 @@ impl Wal {
     }
 
     fn read(&self, kind: Kind, log: LogId, number: u64) -> Result<Stored, FileError> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.whole_writer()?;
         let Some(at) = writer.index.find(Operation { kind, log, number }) else {
             return Ok(Stored::Missing);
         };
@@ -255,7 +275,7 @@ impl Wal {
 
     /// Writes all changes, so that they survive the end of the process.
     pub fn flush(&self) -> Result<(), FileError> {
-        self.writer.lock().flush()
+        self.whole_writer()?.flush()
     }
 
     /// Puts the logs to rest that have had no entry since the last call, so that a power cut leaves them
@@ -264,12 +284,12 @@ impl Wal {
         let Some(mut writer) = self.writer.lock_within(LONG_STEP_TIME) else { return true };
         let synced = writer.mark.synced;
         writer.busy.rest(synced);
-        !writer.is_synced()
+        !writer.is_synced() || !self.later.lock().is_empty()
     }
 
     /// Makes all changes so far survive a power cut. Others can append meanwhile. Blocks.
     pub fn sync(&self) -> Result<(), FileError> {
-        let wanted = self.writer.lock().changed;
+        let wanted = self.whole_writer()?.changed;
         let mut witness = self.syncing.lock();
         let mut writer = self.writer.lock();
         if writer.busy.needs_mark() {

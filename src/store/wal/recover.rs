@@ -229,6 +229,7 @@ impl Wal {
             filled: Default::default(),
             syncing: Mutex::new(Rank::WalSync, Witness::default()),
             writer: Mutex::new(Rank::Wal, writer),
+            later: Mutex::new(Rank::Leaf, Default::default()),
         };
         // The unfinished copy may be what fills the disk.
         let remove_copy = |_: &FileError| _ = fs.remove_file(&wal.options.dir.join(UNPUBLISHED));

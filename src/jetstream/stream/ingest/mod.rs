@@ -228,8 +228,7 @@ impl Stream {
     pub(in crate::jetstream) fn disk_use(&self) -> DiskUse {
         match self.syncs.get() {
             Some(_) => DiskUse::Usual,
-            None if self.group().is_some() => DiskUse::Rare,
-            None => DiskUse::Never,
+            None => self.group().map_or(DiskUse::Never, |group| group.disk_use),
         }
     }
 

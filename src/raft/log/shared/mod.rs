@@ -148,7 +148,13 @@ impl SharedLog {
     }
 
     fn save_state(&self) -> Result<(), LogError> {
-        Ok(self.wal.put(self.id, STATE, &self.trust.encode(&self.hash))?)
+        let state = self.trust.encode(&self.hash);
+        match self.memory {
+            // So an open log in memory never waits for the disk.
+            Some(_) => self.wal.put_later(self.id, STATE, state),
+            None => self.wal.put(self.id, STATE, &state)?,
+        }
+        Ok(())
     }
 
     /// Saves term and vote. They are durable after the next sync.
@@ -230,10 +236,11 @@ impl SharedLog {
         } else {
             self.wal.put(self.id, SNAPSHOT, &snapshots::encode(snapshot, &self.hash))?;
             self.wal.trim(self.id, snapshot.index)?;
+            self.flush()?;
         }
         (self.base, self.last) = (snapshot.index, self.last.max(snapshot.index));
         self.count_bytes();
-        self.flush()
+        Ok(())
     }
 
     /// Reads the snapshot; `None` if there is none, or it is damaged.
