@@ -220,8 +220,7 @@ impl Connection {
         let subject = session.unreleased_subject(identifier);
         let last = Get { last_by_subj: &subject, ..Get::default() };
         let kept = unless(sessions.api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE)?;
-        let all = self.unreleased.get_or_insert_default();
-        all.forget(identifier);
+        self.unreleased.get_or_insert_default().forget(identifier);
         let Some(kept) = kept else {
             // An earlier PUBREL has published the message.
             self.client.send_acks(&[answer.because(Reason::UNKNOWN_IDENTIFIER)]);
@@ -235,6 +234,13 @@ impl Connection {
             self.client.send_acks(&[answer]);
             return Err("invalid message in QoS2 PUBREL stream".to_owned().into());
         };
+        // Its PUBLISH may have come to another server, and this one's JetStream may have stopped since the PUBREL.
+        if let Some(to) = self.unasked_subject(&topic) {
+            sessions.learn(&to).await;
+        }
+        let is_over = || self.client.endpoint.closing().is_some();
+        sessions.user_streams.list(&sessions.api, is_over).await?;
+        let all = self.unreleased.get_or_insert_default();
         all.by_identifier.insert(
             identifier,
             Entry { seq: kept.seq, copy: None, is_new: false, is_released: true },
