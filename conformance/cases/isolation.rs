@@ -529,6 +529,11 @@ async fn responses_obey_permissions(cx: Cx) {
         } else {
             let text = format!("Permissions Violation for Publish with Reply of {reply:?}");
             limited.expect_err(&text).await;
+            // The connection hears why on a subject that it listens to.
+            if ["denied", "stored"].contains(&reply) {
+                let status = limited.read_msg().await.headers.unwrap_or_default();
+                assert!(status.starts_with("NATS/1.0 403 permission guard"), "{status}");
+            }
         }
     }
     limited.send("PUB $JS.API.INFO open.alias 0\r\n\r\n").await;

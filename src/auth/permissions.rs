@@ -51,6 +51,8 @@ pub struct Checker {
     /// filtered.
     subscribe_denied: Vec<Box<[u8]>>,
     responses: Option<ResponsePermission>,
+    /// See [`Checker::has_private_inbox`].
+    has_private_inbox: bool,
     /// The permissions as configured.
     listed: Permissions,
     /// Its part of an account's budget, if it counts against one.
@@ -66,13 +68,13 @@ struct Lists {
 }
 
 impl Lists {
-    /// Whether MQTT passes on messages under `subject` whose own subject is denied.
+    /// Whether MQTT or a dead letter passes on messages under `subject` whose own subject is denied.
     fn denies_carried(&self, mut subject: &[u8], counts_any: bool) -> bool {
-        /// A retained birth certificate has two prefixes.
-        const PREFIXES_MAX: usize = 2;
+        /// The dead letter of a retained birth certificate has three prefixes.
+        const PREFIXES_MAX: usize = 3;
         let Some(deny) = &self.deny else { return false };
         for _ in 0..PREFIXES_MAX {
-            match carried(subject) {
+            match carried(subject).or_else(|| subject::of_letter(subject).map(Carried::Of)) {
                 None => break,
                 Some(Carried::Of(own)) if !deny.matches_plain(own, Star::CoversRest) => {
                     subject = own
@@ -121,6 +123,8 @@ impl Checker {
                 deny: compile_denials(&subscribe.deny, "subscribe deny", Queues::Allowed)?,
             },
             responses,
+            has_private_inbox: !allow.is_empty()
+                && !allow.iter().any(|entry| entry.starts_with(['_', '>'])),
             listed: permissions.clone(),
         })
     }
@@ -171,14 +175,14 @@ impl Checker {
         self.publish.deny.as_ref().is_some_and(|deny| deny.matches_plain(subject, Star::CoversRest))
     }
 
-    /// Whether a client would reach MQTT subscribers of a denied subject by publishing to `subject`.
+    /// Whether `subject` is that of a denied one's copy for MQTT subscribers, or of its dead letter.
     /// This does not apply to servers, which store the messages of their own clients there.
-    pub fn denies_publish_by_mqtt(&self, subject: &[u8]) -> bool {
+    pub fn denies_publish_as_copy(&self, subject: &[u8]) -> bool {
         self.publish.denies_carried(subject, true)
             || stored_will(subject).is_some_and(|own| !self.can_publish(own))
     }
 
-    /// Whether `subject` names MQTT's copy of a denied one. Unlike a client, a server may send the
+    /// Whether `subject` names the copy of a denied one. Unlike a client, a server may send the
     /// records that do not name their topic.
     pub(crate) fn denies_copy(&self, subject: &[u8]) -> bool {
         self.publish.denies_carried(subject, false)
@@ -186,20 +190,35 @@ impl Checker {
 
     /// Whether a client may publish to `subject`, or have the server do so.
     pub(crate) fn lets_client_publish(&self, subject: &[u8]) -> bool {
-        self.can_publish(subject) && !self.denies_publish_by_mqtt(subject)
+        self.can_publish(subject) && !self.denies_publish_as_copy(subject)
     }
 
     /// Whether a message on `subject` would show a client one to a denied subject; see
-    /// [`Checker::denies_publish_by_mqtt`].
-    pub fn denies_delivery_by_mqtt(&self, subject: &[u8]) -> bool {
+    /// [`Checker::denies_publish_as_copy`].
+    pub fn denies_delivery_as_copy(&self, subject: &[u8]) -> bool {
         self.subscribe.denies_carried(subject, true)
     }
 
-    /// Whether `reply` may be an inbox of the user. Most users may not publish to their own
-    /// inboxes, so it is enough that they may subscribe. An explicit denial to publish wins, except
-    /// for the conventional inboxes, which start with `_`.
-    pub fn can_be_inbox(&self, reply: &[u8]) -> bool {
-        self.can_subscribe(reply, None) && (reply.starts_with(b"_") || !self.denies_publish(reply))
+    /// Whether the user may get messages on the literal `subject`, if only in a queue group.
+    pub(crate) fn can_receive(&self, subject: &[u8]) -> bool {
+        let is_listed = |allow: &SubjectSet| {
+            allow.matches_plain(subject, Star::CoversToken)
+                || allow.match_queue(subject, b"", Star::CoversToken) != QueueMatch::NoEntry
+        };
+        self.subscribe.allow.as_ref().is_none_or(is_listed) && !self.denies_subscribe(subject, None)
+    }
+
+    /// Whether its inboxes are among the subjects that it is listed for, since none of those has the
+    /// usual `_` in front.
+    pub(crate) fn has_private_inbox(&self) -> bool {
+        self.has_private_inbox
+    }
+
+    /// Whether the user may publish to all subjects of `pattern`.
+    pub(crate) fn can_publish_all(&self, pattern: &[u8]) -> bool {
+        let mut denials = self.listed.publish.iter().flat_map(|side| &side.deny);
+        self.can_publish(pattern)
+            && !denials.any(|denied| subject::collide(denied.trim().as_bytes(), pattern))
     }
 
     /// Whether a request to `to` can earn the user the right to publish to its reply subject.
@@ -254,11 +273,11 @@ impl Checker {
     /// Whether an allowed subscription may match denied subjects. [`Checker::denies_delivery`] must
     /// then be checked for its messages.
     pub fn needs_delivery_filter(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        let may_carry = || CARRIERS.iter().any(|carrier| subject::collide(carrier, subject));
+        let mut carriers = CARRIERS.into_iter().chain([subject::LETTERS.as_bytes()]);
         let mut denied = self.subscribe_denied.iter().inspect(|_| long_step::count(1));
         (queue.is_some() || subject::has_wildcard(subject))
             && denied.any(|denied| subject::collide(denied, subject))
-            || self.subscribe.deny.is_some() && may_carry()
+            || self.subscribe.deny.is_some() && carriers.any(|it| subject::collide(it, subject))
     }
 
     /// Whether messages on the literal `subject` must not be delivered to a subscription, in

@@ -484,6 +484,11 @@ pub const LARGE_MESSAGE: usize = 512;
 pub const READ_WINDOW_LARGE: usize = 128 * 1024;
 /// Bytes read at once from a connection that has a rate limit. It keeps them while it is paused.
 pub const READ_WINDOW_THROTTLED: usize = 16 * 1024;
+/// Most closed connections of an account whose messages still wait for a rate limit.
+pub(crate) const LINGERING_MAX: u64 = 1024;
+/// Most messages that a consumer holds back beside `max_ack_pending`, for their keys and for their
+/// dead letters each.
+pub(crate) const HELD_BACK_MAX: usize = 1 << 21;
 /// How long a connection may process its input before it yields to others. Yielding more often
 /// wakes other threads for nothing and does not shorten the neighbours' latency.
 pub const TURN_TIME: Duration = Duration::from_millis(1);

@@ -21,10 +21,11 @@ use crate::base::tally::Tally;
 use crate::base::{Clock, Rng};
 use crate::config::accounts::AccountTrace;
 use crate::logging::Budget;
+use crate::model::{ConsumerConfig, StreamConfig};
 use crate::wire::subject;
 use crate::wire::transform::Transform;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 /// The account of users that belong to no other account.
@@ -47,7 +48,10 @@ pub struct Account {
     mappings: ArcSwapOption<Mappings>,
     pub(super) links: Links,
     keeper: ArcSwapOption<Weak<dyn Keeper>>,
-    consumers: ArcSwapOption<Weak<dyn Consumers>>,
+    assets: ArcSwapOption<Weak<dyn Assets>>,
+    /// It has no JetStream, and imports the API of another account's. The server's own API then
+    /// answers none of its requests.
+    pub(crate) borrows_jetstream: AtomicBool,
     pub(super) return_paths: Arc<ReturnPaths>,
     trace: ArcSwapOption<AccountTrace>,
     /// Held by the task whose turn it is to continue long deliveries in this account.
@@ -74,13 +78,22 @@ pub trait Keeper: Send + Sync {
 
 crate::base::debug_by_name!(Keeper);
 
-/// The JetStream consumers of an account, on all servers.
-pub trait Consumers: Send + Sync {
-    /// Whether `subject` is an ack subject of one of them.
+/// The JetStream streams and consumers of an account, on all servers.
+pub trait Assets: Send + Sync {
+    /// Whether `subject` is one for the acks or flow control replies of a consumer.
     fn take_ack(&self, subject: &[u8]) -> bool;
+
+    /// The stream of that name.
+    fn stream_config(&self, name: &str) -> Option<Arc<StreamConfig>>;
+
+    /// The stream that takes messages to `subject`.
+    fn stream_at(&self, subject: &[u8]) -> Option<Arc<StreamConfig>>;
+
+    /// The consumer of that name.
+    fn consumer_config(&self, stream: &str, name: &str) -> Option<Arc<ConsumerConfig>>;
 }
 
-crate::base::debug_by_name!(Consumers);
+crate::base::debug_by_name!(Assets);
 
 /// The counters of an account.
 #[derive(Debug, Default)]
@@ -95,6 +108,8 @@ pub struct AccountStats {
     pub out_bytes: AtomicU64,
     /// Connected clients.
     pub clients: AtomicU64,
+    /// Those of them that have hung up, while their messages wait for a rate limit.
+    pub lingering: AtomicU64,
     /// Leaf connections, on either side.
     pub leaf_connections: AtomicU64,
     /// Clients that read too slowly.
@@ -238,7 +253,8 @@ impl Account {
             backlog: SlowLink::default(),
             log_budget: Budget::default(),
             keeper: ArcSwapOption::empty(),
-            consumers: ArcSwapOption::empty(),
+            assets: ArcSwapOption::empty(),
+            borrows_jetstream: AtomicBool::new(false),
             return_paths: Arc::default(),
             trace: ArcSwapOption::empty(),
             turns: tokio::sync::Mutex::new(()),
@@ -298,15 +314,19 @@ impl Account {
         self.keeper.load().as_deref()?.upgrade()
     }
 
-    /// Registers the account's [`Consumers`].
-    pub fn set_consumers(&self, consumers: Weak<dyn Consumers>) {
-        self.consumers.store(Some(Arc::new(consumers)));
+    /// Registers the account's [`Assets`].
+    pub fn set_assets(&self, assets: Weak<dyn Assets>) {
+        self.assets.store(Some(Arc::new(assets)));
     }
 
-    /// See [`Consumers::take_ack`].
+    /// Its streams and consumers, if it has JetStream on this server.
+    pub(crate) fn assets(&self) -> Option<Arc<dyn Assets>> {
+        self.assets.load().as_deref()?.upgrade()
+    }
+
+    /// See [`Assets::take_ack`].
     pub(super) fn takes_ack(&self, subject: &[u8]) -> bool {
-        let consumers = self.consumers.load().as_deref().and_then(Weak::upgrade);
-        consumers.is_some_and(|consumers| consumers.take_ack(subject))
+        self.assets().is_some_and(|assets| assets.take_ack(subject))
     }
 
     /// Replaces the subject mappings and makes cached match results stale.

@@ -36,7 +36,7 @@ impl Account {
 
     /// Counts a new client; returns false if the account is at its limit.
     pub fn admit_client(&self) -> bool {
-        admit(&self.stats.clients, self.limits().connections, self.elsewhere.total().clients)
+        admit(&self.stats.clients, self.most_clients(), self.elsewhere.total().clients)
     }
 
     /// Counts a new leaf node; returns false if the account is at its limit.
@@ -55,7 +55,13 @@ impl Account {
     /// Number of clients above the limit, counting all servers.
     pub fn surplus_clients(&self) -> u64 {
         let all = self.stats.clients.load(Ordering::Relaxed) + self.elsewhere.total().clients;
-        self.limits().connections.map_or(0, |max| all.saturating_sub(max))
+        self.most_clients().map_or(0, |max| all.saturating_sub(max))
+    }
+
+    /// The limit of clients. Those that have hung up take no place.
+    fn most_clients(&self) -> Option<u64> {
+        let lingering = self.stats.lingering.load(Ordering::Relaxed);
+        self.limits().connections.map(|max| max.saturating_add(lingering))
     }
 
     /// [`Account::surplus_clients`] for leaf nodes.

@@ -62,13 +62,23 @@ impl Bucket {
         passes
     }
 
+    /// Takes the tokens for what has passed without asking, even if that leaves a debt.
+    pub(crate) fn overdraw(&self, charge: Charge, now: Mono) {
+        self.change(charge, |at, cost| at.max(now.0).saturating_add(cost));
+    }
+
     /// Undoes [`Bucket::take`].
     pub fn give_back(&self, charge: Charge) {
+        self.change(charge, u64::saturating_sub);
+    }
+
+    /// Moves the times at which it is full, by the cost of `charge`.
+    fn change(&self, charge: Charge, moved: impl Fn(u64, u64) -> u64) {
         let amounts = [(charge.msgs, self.rate.msgs), (charge.bytes, self.rate.bytes)];
         for (full_at, (amount, rate)) in self.full_at.iter().zip(amounts) {
-            let earlier = |at: u64| rate.map(|rate| at.saturating_sub(cost_ns(amount, rate)));
+            let new = |at: u64| rate.map(|rate| moved(at, cost_ns(amount, rate)));
             // It fails only for the amount that has no limit.
-            let _ = full_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earlier);
+            let _ = full_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, new);
         }
     }
 
@@ -87,5 +97,6 @@ impl Bucket {
 
 /// How long `rate` takes to allow `amount`. It rounds up, so that no more than the rate passes.
 fn cost_ns(amount: usize, rate: NonZeroU64) -> u64 {
-    (amount as u64).saturating_mul(1_000_000_000).div_ceil(rate.get())
+    let (count, period_ns) = Rate::per_period(rate);
+    (amount as u64).saturating_mul(period_ns).div_ceil(count)
 }

@@ -433,7 +433,7 @@ fn verdict(scope: &Scope<'_>, subject: &[u8]) -> Verdict {
     }
     match scope.permissions {
         Some(permissions) if !permissions.can_publish(subject) => Verdict::Denied,
-        Some(user) if scope.from.is_here() && user.denies_publish_by_mqtt(subject) => {
+        Some(user) if scope.from.is_here() && user.denies_publish_as_copy(subject) => {
             Verdict::Denied
         }
         _ => Verdict::Allowed,

@@ -580,7 +580,12 @@ impl<'a> Delivery<'a> {
         if self.flags & flag::TRACK_REPLIES != 0 {
             let reply = self.source.reply(message);
             let reply = ReturnPath::split(reply).map_or(reply, |(_, reply)| reply);
-            if !reply.is_empty() {
+            // By asking itself, a connection could earn the right to publish to others.
+            let asks_itself = self.endpoint.id == self.by.endpoint.id
+                && !self.by.posted
+                && !self.endpoint.awaits_reply(reply)
+                && self.by.scope.account.has_other_listeners(reply, self.endpoint);
+            if !reply.is_empty() && !asks_itself {
                 self.endpoint.track_reply(reply, self.by.now);
             }
         }

@@ -603,7 +603,7 @@ impl Endpoint {
         let special = self.special.lock();
         special.as_ref().is_some_and(|s| {
             s.permissions.denies_delivery(subject, queue)
-                || self.kind.is_here() && s.permissions.denies_delivery_by_mqtt(subject)
+                || self.kind.is_here() && s.permissions.denies_delivery_as_copy(subject)
         })
     }
 
@@ -630,6 +630,14 @@ impl Endpoint {
             || self.kind.is_trusted_with_responses()
                 && is_internal(subject)
                 && !permissions.denies_delivery(subject, None)
+    }
+
+    /// Whether the connection has these very permissions.
+    pub(crate) fn has_permissions(&self, user: &Checker) -> bool {
+        self.special
+            .lock()
+            .as_ref()
+            .is_some_and(|it| std::ptr::eq(&raw const *it.permissions, user))
     }
 
     /// Remembers that a request with this reply subject was delivered here.

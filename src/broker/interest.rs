@@ -14,6 +14,7 @@ use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::same;
 use crate::wire::line::{Arg, Link};
+use crate::wire::subject::LOOP_DETECTION;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
@@ -231,6 +232,8 @@ impl Interest {
         };
         let hidden =
             self.isolated && (matches!(sub.kind(), Kind::Leaf | Kind::Hub) || !origin.is_empty());
+        // Servers detect loops of leaf connections by these, so a client's would end one.
+        let hidden = hidden || sub.kind().is_here() && sub.subject().starts_with(LOOP_DETECTION);
         if hidden || !sub.kind().is_told_to(self.to) || sub.is_guess() || is_own || own_cluster() {
             return None;
         }

@@ -22,6 +22,7 @@ pub mod interest;
 pub mod kind;
 pub mod leaf_payload;
 pub mod links;
+mod listeners;
 mod matched;
 pub mod no_responders;
 pub mod outbound;
@@ -38,7 +39,7 @@ pub mod trace;
 pub mod websocket;
 pub mod workspace;
 
-pub use account::{Account, Consumers, Keeper};
+pub use account::{Account, Assets, Keeper};
 pub use account_limits::{AccountLimits, Connections};
 pub use acknowledger::Acknowledger;
 pub use batch::{Batch, Publication};

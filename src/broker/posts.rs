@@ -91,6 +91,12 @@ pub(super) enum Dropped {
          there, and restart that server if it is upstream's"
     )]
     TooLarge,
+    #[error("an ack that crosses an import must go to the reply subject of its delivery")]
+    MadeUpAck,
+    #[error(
+        "a request to an imported service has an empty line among its headers, or malformed ones"
+    )]
+    MalformedHeaders,
     #[error("it is larger than any connection carries")]
     Huge,
     #[error("a route or gateway is too far behind")]

@@ -103,6 +103,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
         max_subs: fixed("MaxSubs"),
         max_sub_tokens: fixed("MaxSubTokens"),
         publish_rate: changed("publish_rate"),
+        guards_only_warn: changed("permission_guards"),
         nkeys: |old, new| Ok(noted(!same_set(old, new, |user| &user.nkey), "authorization nkey users")),
         // Every reload rechecks all users and accounts, so these are always logged.
         users: |_, _| Ok(noted(true, "authorization users")),

@@ -105,6 +105,8 @@ pub struct Options {
     pub max_sub_tokens: u8,
     /// What each client connection may publish.
     pub publish_rate: Option<Rate>,
+    /// The guards of permissions log what they would refuse (`permission_guards: warn`).
+    pub guards_only_warn: bool,
     /// Users with nkeys, of all accounts.
     pub nkeys: Vec<NkeyUser>,
     /// Users with passwords, of all accounts.
@@ -287,6 +289,7 @@ impl Options {
             max_subs: 0,
             max_sub_tokens: 0,
             publish_rate: None,
+            guards_only_warn: false,
             nkeys: Vec::new(),
             users: Vec::new(),
             accounts: Vec::new(),

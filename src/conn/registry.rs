@@ -7,7 +7,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::ds::ring::Ring;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Most subscriptions that all closed connections keep together. A connection keeps either all of
 /// its subscriptions or none.
@@ -28,6 +28,8 @@ fn weight(snapshot: &Snapshot) -> usize {
 pub struct Registry {
     next_cid: AtomicU64,
     total: AtomicU64,
+    /// The open connections whose clients have hung up, while their messages wait for a rate limit.
+    pub(super) lingering: AtomicUsize,
     clients: Mutex<SortedMap<u64, Arc<Client>>>,
     /// The ids of account and connection, for each client that an account counts.
     by_account: Mutex<SortedSet<(u32, u64)>>,
@@ -97,6 +99,7 @@ impl Registry {
         Self {
             next_cid: AtomicU64::new(1),
             total: AtomicU64::new(0),
+            lingering: AtomicUsize::new(0),
             closed_mqtt: Mutex::new(Rank::Leaf, MqttTotals::default()),
             clients: Mutex::new(Rank::ServerRegistry, SortedMap::new()),
             by_account: Mutex::new(Rank::Leaf, SortedSet::new()),
@@ -123,10 +126,11 @@ impl Registry {
         self.total.load(Ordering::Relaxed)
     }
 
-    /// Adds a connection, unless there are already `max`.
+    /// Adds a connection, unless there are already `max` live ones.
     pub fn add(&self, client: &Arc<Client>, max: Option<usize>) -> bool {
         let mut clients = self.clients.lock();
-        let room = max.is_none_or(|max| clients.len() < max);
+        let live = clients.len().saturating_sub(self.lingering.load(Ordering::Relaxed));
+        let room = max.is_none_or(|max| live < max);
         if room {
             clients.insert(client.cid(), client.clone());
         }

@@ -11,6 +11,7 @@ use crate::base::{Clock, Mono};
 use crate::broker::bucket::{Bucket, Charge};
 use crate::broker::{Account, Endpoint};
 use crate::model::Rate;
+use crate::wire::ack;
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 use std::pin::pin;
@@ -21,9 +22,7 @@ use std::time::Duration;
 
 /// A paused reader goes on when its buckets hold the tokens of this time.
 const SLICE: Duration = Duration::from_millis(5);
-/// The subjects of consumers' acks and of their flow control.
-const FREE_SUBJECTS: [&[u8]; 2] = [b"$JS.ACK.", b"$JS.FC."];
-/// A larger message to one of those is no ack, and is charged.
+/// A larger message to a consumer is no ack, and is charged.
 const FREE_BYTES_MAX: usize = 1024;
 
 /// A bucket, and the readers that wait for it.
@@ -163,8 +162,29 @@ pub struct Throttled {
 impl Throttle {
     /// Like [`Throttle::admits`], but acks are free: delaying them would cause redeliveries.
     pub(super) fn admits_to(&self, subject: &[u8], bytes: usize, now: Mono) -> bool {
-        bytes <= FREE_BYTES_MAX && FREE_SUBJECTS.iter().any(|free| subject.starts_with(free))
-            || self.admits(bytes, now)
+        bytes <= FREE_BYTES_MAX && self.account.is_for_consumer(subject) || self.admits(bytes, now)
+    }
+
+    /// Gives the account back what a message has cost that its user may not publish. Such a user must
+    /// not slow the others.
+    pub(super) fn refund(&self, subject: &[u8], bytes: usize) {
+        // An ack may have been free.
+        if let [.., Some(of_account)] = &self.limits
+            && !ack::has_prefix(subject)
+        {
+            of_account.bucket.give_back(Charge::message(bytes));
+        }
+    }
+
+    /// Charges a message that cannot wait.
+    pub(crate) fn overdraw(&self, bytes: usize, now: Mono) {
+        let limits = self.limits.iter().flatten();
+        limits.for_each(|limit| limit.bucket.overdraw(Charge::message(bytes), now));
+    }
+
+    /// Whether one of its buckets is empty.
+    pub(crate) fn is_empty(&self, now: Mono) -> bool {
+        self.limits.iter().flatten().any(|limit| limit.bucket.is_empty(now))
     }
 
     /// Charges a message of this size. Returns false, and charges nothing, if the reader must

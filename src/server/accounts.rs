@@ -13,6 +13,7 @@ use crate::wire::subject;
 use crate::wire::transform::{Transform, TransformError};
 use hashbrown::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Validated accounts: applying them cannot fail.
 #[derive(Debug)]
@@ -110,6 +111,8 @@ impl Server {
             account.set_exports(options.map_or(&[], |options| &options.exports));
             account.set_limits(options.map(|options| limits(options)).unwrap_or_default());
             account.set_trace(options.map(|options| &options.trace));
+            let borrows = options.is_some_and(|options| borrows_jetstream(options));
+            account.borrows_jetstream.store(borrows && !account.is_system, Ordering::Relaxed);
             if options.is_none() {
                 // Cannot fail: the account has only the built-in imports.
                 let _ = account.set_imports(hub, &api_for(api.as_ref(), &account.name));
@@ -117,13 +120,8 @@ impl Server {
         }
         let mut approvals = Approvals::new(configured);
         // Imports copy settings from their exports, so all exports must be set first.
-        for AccountOptions { name, imports, .. } in configured {
-            let uses_other = |import: &Import| {
-                let here = if import.to.is_empty() { &import.subject } else { &import.to };
-                matches!(import.kind, ImportKind::Service { .. })
-                    && subject::matches(b"$JS.API.INFO", here.as_bytes())
-            };
-            let own = api.as_ref().filter(|_| !imports.iter().any(uses_other));
+        for account @ AccountOptions { name, imports, .. } in configured {
+            let own = api.as_ref().filter(|_| !borrows_jetstream(account));
             let mut linked = api_for(own, name);
             for import in imports {
                 match approvals.approve(name, import) {
@@ -144,6 +142,17 @@ impl Server {
             }
         }
     }
+}
+
+/// Whether the account has no JetStream of its own, and imports `$JS.API.INFO`. The server's own API
+/// then answers none of its requests, on a single server as in a cluster.
+fn borrows_jetstream(account: &AccountOptions) -> bool {
+    let is_of_api = |import: &Import| {
+        let here = if import.to.is_empty() { &import.subject } else { &import.to };
+        matches!(import.kind, ImportKind::Service { .. })
+            && subject::matches(b"$JS.API.INFO", here.as_bytes())
+    };
+    account.jetstream.is_none() && account.imports.iter().any(is_of_api)
 }
 
 /// API subjects (after `$JS.API.`) that reach the whole cluster: all except message requests.

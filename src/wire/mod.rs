@@ -1,6 +1,7 @@
 //! Codecs for protocols and formats. They turn bytes into values and know no sockets, no clock and
 //! no configuration.
 
+pub(crate) mod ack;
 pub mod connect;
 pub mod headers;
 pub mod info;

@@ -237,6 +237,17 @@ pub fn is_gateway_reply(subject: &[u8]) -> bool {
 /// Prefix of loop detection subjects. A server that gets its own one back is part of a loop.
 pub const LOOP_DETECTION: &[u8] = b"$LDS.";
 
+/// The subjects of dead letters: a stream, a consumer, and the subject of the message.
+pub(crate) const LETTERS: &str = "$DLQ.*.*.>";
+
+/// The subject of the message that a dead letter on `subject` holds.
+#[inline]
+pub(crate) fn of_letter(subject: &[u8]) -> Option<&[u8]> {
+    let mut tokens = tokens(subject.strip_prefix(b"$DLQ.")?);
+    tokens.nth(1)?;
+    tokens.rest()
+}
+
 /// Whether a server takes messages on this subject as requests, acks or replication.
 pub fn is_server_request(subject: &[u8]) -> bool {
     let mut tokens = tokens(subject);

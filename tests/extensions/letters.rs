@@ -14,7 +14,10 @@ statements!(
     a_letter_has_the_message_and_the_reason,
     headers_that_no_stream_would_take_are_left_out,
     the_source_keeps_a_message_until_its_letter_is_stored,
-    letters_are_retried_32_at_a_time_and_keep_their_places,
+    letters_without_a_target_stop_no_deliveries,
+    refused_letters_hold_up_no_others,
+    a_late_nak_makes_no_letter_of_another_workers_message,
+    a_delay_after_the_last_delivery_holds_no_letter,
     the_pauses_between_retries_grow,
     a_full_target_is_reported_and_tried_again,
     term_is_answered_after_the_letter_is_stored,
@@ -168,27 +171,62 @@ fn the_source_keeps_a_message_until_its_letter_is_stored(s: &mut Scene) {
     }
 }
 
-fn letters_are_retried_32_at_a_time_and_keep_their_places(s: &mut Scene) {
+fn letters_without_a_target_stop_no_deliveries(s: &mut Scene) {
     s.stream(&json!({}));
     let letters = s.watch_letters();
     s.consumer(&with(both(-1), "max_ack_pending", json!(40)));
     s.publish(&["a"; 41].join(" "));
     (0..40).for_each(|_| drop(s.fail_next("+TERM")));
     let mut seen = BTreeSet::new();
-    for _ in 0..64 {
+    while seen.len() < 40 {
         let letter = s.client.next(letters);
-        seen.insert(header(&letter, "Dlq-Sequence").unwrap().parse::<u64>().unwrap());
+        seen.insert(header(&letter, "Dlq-Sequence").unwrap().to_owned());
         // Only a stream's answer counts.
         s.client.publish(&letter.reply, "", "", "{}");
     }
-    assert!(seen.iter().all(|seq| *seq <= 32), "{seen:?}");
     assert_eq!(s.await_info("/ext/dead_letter/pending", 40)["num_ack_pending"], 40);
     s.await_error("no stream has confirmed");
-    s.expect_nothing();
-    s.target(&json!({}));
     s.expect(41, 1);
+    s.target(&json!({}));
     s.await_messages(41, 40);
     assert!(s.await_info("/ext/dead_letter/stored", 40)["ext"]["dead_letter"]["error"].is_null());
+}
+
+fn refused_letters_hold_up_no_others(s: &mut Scene) {
+    s.stream(&queue());
+    s.target(&json!({"max_msg_size": 1024}));
+    s.consumer(&with(both(-1), "max_ack_pending", json!(4)));
+    for _ in 0..40 {
+        s.publish_with("large", "", &"x".repeat(1000));
+        s.fail_next("+TERM");
+    }
+    s.publish("small");
+    let small = s.expect(41, 1);
+    s.answer(&small, "+TERM why");
+    assert_eq!(header(&s.letter(1), "Dlq-Text"), Some("why"));
+    s.await_error("exceeds maximum");
+    s.await_messages(40, 1);
+}
+
+fn a_late_nak_makes_no_letter_of_another_workers_message(s: &mut Scene) {
+    s.stream(&json!({}));
+    s.consumer(&both(2));
+    s.publish("a");
+    let first = s.fail_next("-NAK");
+    let second = s.expect(1, 2);
+    s.answer(&first, "-NAK");
+    assert_eq!(s.info()["ext"]["dead_letter"]["pending"], 0);
+    s.answer(&second, "-NAK");
+    assert_eq!(s.info()["ext"]["dead_letter"]["pending"], 1);
+}
+
+fn a_delay_after_the_last_delivery_holds_no_letter(s: &mut Scene) {
+    s.stream(&queue());
+    s.target(&json!({}));
+    s.consumer(&both(1));
+    s.publish("a");
+    s.fail_next("-NAK 1h");
+    s.await_messages(0, 1);
 }
 
 fn the_pauses_between_retries_grow(s: &mut Scene) {
@@ -365,10 +403,30 @@ fn bad_values_are_refused() {
     s.stream(&json!({}));
     let valued = |value: &str| json!({"metadata": {"ext.dead_letter": value}});
     let acks_all = with(valued("term"), "ack_policy", json!("all"));
-    for config in [valued(""), valued("term,"), valued("$JS.API.STREAM.DELETE.S"), acks_all] {
+    for config in [
+        valued(""),
+        valued("term,"),
+        valued("$JS.API.STREAM.DELETE.S"),
+        valued("max_deliver"),
+        acks_all,
+    ] {
         let error = s.try_consumer(&config)["error"]["description"].take();
         assert!(error.as_str().unwrap().starts_with("metadata \"ext.dead_letter\": "), "{error}");
     }
+}
+
+#[test]
+fn the_log_tells_of_failing_letters_and_of_their_end() {
+    let server = Server::start(&config());
+    let mut s = Scene::new(&server, "memory", 1);
+    s.stream(&json!({}));
+    s.consumer(&both(1));
+    s.publish("a");
+    s.fail_next("+TERM");
+    let await_line = |line| eventually(line, || server.log().contains(line).then_some(()));
+    await_line("wait: no stream has confirmed the letter of message 1");
+    s.consumer(&json!({"max_deliver": 1}));
+    await_line("An update has turned off ext.dead_letter of JetStream consumer 'A > ");
 }
 
 #[test]

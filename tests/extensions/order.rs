@@ -12,7 +12,12 @@ statements!(
     a_key_has_one_message_out_and_follows_the_stream,
     an_ack_a_term_or_the_last_delivery_frees_a_key,
     with_dead_letters_the_stored_letter_frees_a_key,
-    a_stuck_key_delays_no_other_until_the_deferred_set_is_full,
+    a_stuck_key_stops_no_other,
+    a_batch_ends_when_its_own_keys_hold_the_rest_back,
+    a_late_ack_frees_no_key_that_another_worker_has,
+    a_key_is_free_when_that_worker_stays_silent,
+    a_delay_after_the_last_delivery_holds_no_key,
+    a_filter_that_matches_nothing_is_refused,
     a_deferred_message_arrives_as_a_first_delivery,
     a_removed_message_frees_its_key_or_is_forgotten,
     changed_limits_apply_at_once,
@@ -113,28 +118,76 @@ fn with_dead_letters_the_stored_letter_frees_a_key(s: &mut Scene) {
     assert_eq!(s.messages(&s.target_name()), 1);
 }
 
-fn a_stuck_key_delays_no_other_until_the_deferred_set_is_full(s: &mut Scene) {
+fn a_stuck_key_stops_no_other(s: &mut Scene) {
     let advisories = s.advisories("DEFERRED_LIMIT_REACHED");
-    begin(s, "a a a a b a a c", json!({"max_ack_pending": 4}));
+    begin(s, &("a ".repeat(30) + "b"), json!({"max_ack_pending": 4}));
     let mut stuck = s.expect(1, 1);
-    let other = s.expect(5, 1);
-    s.answer(&other, "+ACK");
-    s.expect_deferred(4);
+    s.expect(31, 1);
     assert_eq!(s.client.next(advisories).json()["num_deferred"], 4);
-    assert_eq!(s.await_info("/num_pending", 6)["num_ack_pending"], 1);
-    // The set fills again, without an advisory.
-    s.answer(&stuck, "+ACK");
-    stuck = s.expect(2, 1);
-    s.expect_deferred(4);
-    assert!(s.client.drain(advisories).is_empty());
-    for seq in [3, 4, 6] {
+    assert_eq!(s.await_info("/num_deferred", 29)["num_ack_pending"], 2);
+    for seq in 2..=30 {
         s.answer(&stuck, "+ACK");
         stuck = s.expect(seq, 1);
     }
-    s.expect(8, 1);
-    s.publish("a a a");
+    // The advisory comes again only after the set has shrunk.
+    assert!(s.client.drain(advisories).is_empty());
+    s.publish("a a a a");
     s.expect_deferred(4);
     s.client.next(advisories);
+}
+
+fn a_batch_ends_when_its_own_keys_hold_the_rest_back(s: &mut Scene) {
+    begin(s, "a b a", json!({}));
+    let (subject, (inbox, sid)) =
+        (format!("$JS.API.CONSUMER.MSG.NEXT.{}.C", s.name), s.client.inbox());
+    let pull = json!({"batch": 10, "expires": 600_000 * MS});
+    s.client.publish(&subject, &inbox, "", pull.to_string());
+    assert_eq!([0; 2].map(|_| Delivery::of(s.client.next(sid)).seq), [1, 2]);
+    let end = s.client.next(sid);
+    assert!(end.headers.starts_with("NATS/1.0 408"), "{end:?}");
+    assert_eq!(header(&end, "Nats-Pending-Messages"), Some("8"));
+}
+
+/// Has two workers get the first of a key's two messages, and returns their deliveries.
+fn deliver_twice(s: &mut Scene) -> [Delivery; 2] {
+    begin(s, "a a", json!({}));
+    let first = s.expect(1, 1);
+    s.answer(&first, "-NAK");
+    [first, s.expect(1, 2)]
+}
+
+fn a_late_ack_frees_no_key_that_another_worker_has(s: &mut Scene) {
+    let [first, second] = deliver_twice(s);
+    for late in ["-NAK", "+ACK"] {
+        s.answer(&first, late);
+        s.expect_nothing();
+    }
+    assert_eq!(s.info()["ack_floor"]["stream_seq"], 1, "the ack counts");
+    s.answer(&second, "-NAK");
+    s.expect(2, 1);
+}
+
+fn a_key_is_free_when_that_worker_stays_silent(s: &mut Scene) {
+    let [first, _] = deliver_twice(s);
+    s.consumer(&limited(1, json!({"ack_wait": 1000 * MS})));
+    s.answer(&first, "+ACK");
+    s.expect(2, 1);
+}
+
+fn a_delay_after_the_last_delivery_holds_no_key(s: &mut Scene) {
+    begin(s, "a a", json!({"max_deliver": 2}));
+    for (count, answer) in [(1, "-NAK"), (2, "-NAK 1h")] {
+        let delivery = s.expect(1, count);
+        s.answer(&delivery, answer);
+    }
+    s.expect(2, 1);
+}
+
+fn a_filter_that_matches_nothing_is_refused(s: &mut Scene) {
+    s.stream(&json!({}));
+    let limits = json!([{"filter_subject": "other.*", "max_ack_pending": 1}]);
+    let refusal = s.try_consumer(&limited(limits, json!({})))["error"].to_string();
+    assert!(refusal.contains("matches none of the stream's subjects"), "{refusal}");
 }
 
 fn a_deferred_message_arrives_as_a_first_delivery(s: &mut Scene) {

@@ -1,5 +1,6 @@
 //! What docs/security.md guarantees, shown on server processes: one module for each guarantee.
 
+mod acks;
 mod api_backlogs;
 mod api_order;
 mod archives;
@@ -16,18 +17,21 @@ mod doubts;
 mod exports;
 mod fairness;
 mod files;
+mod harmless;
 mod identity;
 mod imports;
 mod jetstream_limits;
 mod json;
 mod leaf_imports;
 mod leaf_payload;
+mod letters;
 mod lists;
 mod meta_outages;
 mod mqtt;
 mod permissions;
 mod placement;
 mod protocol_text;
+mod refusals;
 mod reloaded_logins;
 mod reloads;
 mod remains;

@@ -125,7 +125,9 @@ fn headers_that_are_passed_on_create_no_streams() {
 fn permissions_hold_for_the_subject_and_for_the_confirmation() {
     let broker = Broker::start();
     let (mut reader, mut nats) = (broker.device("reader"), broker.client("some"));
-    reader.subscribe("#", 1);
+    // A filter for all topics would get the confirmation, too.
+    reader.subscribe("secret/#", 1);
+    reader.subscribe("open", 1);
     let headers = block(&["Nmqtt-Pub: 1", "Nmqtt-Retain: true", "Nmqtt-Confirm: true"]);
     nats.publish("secret.a", "", &headers, "denied");
     nats.publish("open", "secret.a", &headers, "denied");

@@ -158,6 +158,11 @@ impl Stream {
         }
     }
 
+    /// Whether the other end has closed, even if its last bytes are unread. Only TCP can tell.
+    pub(crate) fn has_hung_up(&self) -> bool {
+        matches!(self, Self::Tcp(s) if s.has_hung_up())
+    }
+
     /// Writes as much as possible now; returns `WouldBlock` if that is nothing.
     #[inline]
     pub fn try_write(&self, buf: &[u8]) -> io::Result<usize> {

@@ -124,6 +124,12 @@ impl TcpStream {
         }
     }
 
+    pub(super) fn has_hung_up(&self) -> bool {
+        let ready = std::pin::pin!(self.0.ready(tokio::io::Interest::READABLE));
+        let ready = ready.poll(&mut Context::from_waker(std::task::Waker::noop()));
+        matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+    }
+
     #[inline]
     pub(super) fn try_write(&self, buf: &[u8]) -> io::Result<usize> {
         self.0.try_write(buf)

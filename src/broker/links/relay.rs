@@ -24,7 +24,10 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::{Sort as _, SortedMap};
 use crate::base::tally::Tally;
 use crate::base::{Mono, json};
+use crate::broker::no_responders;
+use crate::broker::posts::Dropped;
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
+use crate::wire::ack;
 use crate::wire::headers;
 use crate::wire::subject::collide;
 use crate::wire::transform::TransformError;
@@ -309,6 +312,25 @@ impl Relay {
         hop: &Hop,
         posts: &mut Posts,
     ) {
+        let from = by.scope.account;
+        if ack::is_made_up(&hop.to) {
+            self.hub.warn_dropped(&from.name, Dropped::MadeUpAck);
+            for Arrival { to: subject, reply: to, .. } in arrivals {
+                let headers = &no_responders::headers(subject);
+                if is_mapped(to) {
+                    let (reply, payload) = (b"", b"");
+                    posts.post_unmapped(&Post {
+                        account: from,
+                        to,
+                        subject: to,
+                        reply,
+                        headers,
+                        payload,
+                    });
+                }
+            }
+            return;
+        }
         let all_ask = arrivals.iter().all(|arrival| is_mapped(arrival.reply));
         if !all_ask || posts.trace.is_some() || !hop.is_plain() {
             for arrival in arrivals {
@@ -319,10 +341,12 @@ impl Relay {
             return;
         }
         let (account, to) = (&hop.exporter, &*hop.to);
+        let mut is_malformed = false;
         account.relay(&self.hub).owe_all(|pending| {
             for arrival in arrivals {
                 let Some(headers) = hop.info.headers(arrival, by) else {
                     posts.reached_nobody();
+                    is_malformed = true;
                     continue;
                 };
                 let headers = &if arrival.headers.is_empty() { headers } else { untraced(headers) };
@@ -332,6 +356,9 @@ impl Relay {
                 posts.enclose(&post, &hop.provenance, None);
             }
         });
+        if is_malformed {
+            self.hub.warn_dropped(&from.name, Dropped::MalformedHeaders);
+        }
     }
 
     /// Forwards a request. Returns whether it may have a responder.
@@ -344,7 +371,10 @@ impl Relay {
     ) -> bool {
         let Hop { import, exporter, to, .. } = hop;
         let trace = posts.trace();
-        let Some(headers) = hop.info.headers(arrival, by) else { return false };
+        let Some(headers) = hop.info.headers(arrival, by) else {
+            self.hub.warn_dropped(&by.scope.account.name, Dropped::MalformedHeaders);
+            return false;
+        };
         let mut measured = match &import.terms.latency {
             Some(latency) => Measured::new(latency, arrival.headers, by, import.share),
             None => None,

@@ -47,6 +47,8 @@ keys! {
         MaxPending("max_pending"): Size, default "`64MB`", reloads No;
         /// How fast each connection may publish
         PublishRate("publish_rate"): Block(PublishRate), default "no limit", reloads Yes, OnlyHere;
+        /// `enforce`, or `warn` to let pass what [the guards of permissions](security.md#guards) refuse
+        PermissionGuards("permission_guards"): String, default "`enforce`", reloads Yes, OnlyHere;
         /// time between the server's PINGs
         PingInterval("ping_interval"): Duration, default "`\"2m\"`", reloads Yes;
         /// unanswered PINGs after which a connection is closed

@@ -5,7 +5,7 @@ use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::broker::batch::Publisher;
 use crate::broker::{Batch, Matched, Post, Publication};
-use crate::conn::replies::{Reply, Requester, destinations, without_reply};
+use crate::conn::guards::{Reply, Rule, destinations, without_reply};
 use crate::conn::trace::{Asked, Changed};
 use crate::wire::headers;
 use crate::wire::mqtt::topic::is_reserved;
@@ -101,18 +101,22 @@ impl Caller {
         p: &Publication<'_>,
         confirms: bool,
     ) -> Result<(Reply, Rc<Matched>), String> {
-        let admitted = match batch.admit(by, p) {
-            Ok(result) => self.denied_target(p, &result).map_or(Ok(result), Err),
-            Err(result) => Err(result.delivered_as(p.subject).to_vec()),
+        let result = batch.admit(by, p).map_err(|result| {
+            self.client.refund(p.subject, parts(p).1.len());
+            self.publish_denied(batch, result.delivered_as(p.subject))
+        })?;
+        let (to, from) = (result.delivered_as(p.subject), self.guarded());
+        if let Some(refusal) = self.check_orders(p, &result) {
+            return Err(self.guard_refuses(batch, &refusal, to, p.reply));
+        }
+        let is_foreign = || {
+            self.permissions.as_ref().is_some_and(|it| !from.may_get_response(it, p.reply))
+                && from.enforce(Rule::Reply, p.reply).is_some()
         };
-        let result = admitted.map_err(|denied| self.publish_denied(batch, &denied))?;
-        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
-        let is_foreign =
-            || self.permissions.as_ref().is_some_and(|it| !from.may_get_response(it, p.reply));
         match self.check_reply(p, &result, by.now) {
-            Reply::Refuse => Err(self.reply_denied(batch, p.reply)),
+            Reply::Refuse => Err(self.reply_denied(batch, to, p.reply)),
             _ if confirms && !p.reply.is_empty() && is_foreign() => {
-                Err(self.reply_denied(batch, p.reply))
+                Err(self.reply_denied(batch, to, p.reply))
             }
             reply => Ok((reply, result)),
         }

@@ -137,6 +137,7 @@ impl Stay {
             client.account().sublist.remove_batch(&subs);
         }
         client.set_counted(false);
+        client.stop_lingering();
         if let Some(observer) = ctx.observer() {
             observer.ended(&snapshot);
         }

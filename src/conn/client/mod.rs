@@ -4,7 +4,6 @@
 //! handshake.rs   from accept to the first byte of protocol: INFO, PROXY header, TLS
 //! session.rs     the reader: a turn reads, parses and delivers; owns what only it needs
 //! ops.rs         what each operation does
-//! replies.rs     which reply subjects the server responds on
 //! connect.rs     CONNECT: options, authentication, account
 //! callout.rs     authentication by auth callout
 //! member.rs      clients with a JWT
@@ -130,11 +129,18 @@ struct Rare {
     /// The client address that an HTTP proxy forwarded. It can be forged, so it is only logged.
     forwarded_for: Option<IpAddr>,
     expiry_due: Option<Mono>,
+    /// The account that counts the client as one that has hung up.
+    lingers_in: Option<Arc<Account>>,
 }
 
 impl Vacant for Rare {
-    const VACANT: &'static Self =
-        &Self { proxy_key: None, cookies: None, forwarded_for: None, expiry_due: None };
+    const VACANT: &'static Self = &Self {
+        proxy_key: None,
+        cookies: None,
+        forwarded_for: None,
+        expiry_due: None,
+        lingers_in: None,
+    };
 }
 
 impl Client {

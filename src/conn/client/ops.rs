@@ -9,8 +9,7 @@ use crate::broker::endpoint::flag;
 use crate::broker::no_responders;
 use crate::broker::sub::listed_queue;
 use crate::broker::{Batch, CloseReason, Matched, Post, Publication, Subscription};
-use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
-use crate::conn::targets::Sent;
+use crate::conn::guards::{Guarded, Refusal, Reply, Rule, Sent, is_reserved, without_reply};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::subject;
 use std::ops::ControlFlow;
@@ -69,19 +68,20 @@ impl Caller {
         let result = match batch.admit(by, p) {
             Ok(result) => result,
             Err(result) => {
+                self.client.refund(p.subject, p.payload.len());
                 self.publish_denied(batch, result.delivered_as(p.subject));
                 return;
             }
         };
-        if let Some(target) = self.denied_target(p, &result) {
-            self.publish_denied(batch, &target);
+        if let Some(refusal) = self.check_orders(p, &result) {
+            self.guard_refuses(batch, &refusal, result.delivered_as(p.subject), p.reply);
             return;
         }
         match self.check_reply(p, &result, by.now) {
             Reply::Keep => {}
             Reply::Remove => return self.publish_without_reply(state, batch, by, p, result),
             Reply::Refuse => {
-                self.reply_denied(batch, p.reply);
+                self.reply_denied(batch, result.delivered_as(p.subject), p.reply);
                 return;
             }
         }
@@ -108,14 +108,18 @@ impl Caller {
         }
     }
 
-    /// A denied subject that an admitted message tells JetStream to publish to.
     #[inline(always)]
-    pub(crate) fn denied_target(&self, p: &Publication<'_>, result: &Matched) -> Option<Vec<u8>> {
-        let user = self.permissions.as_ref().filter(|user| user.has_denials())?;
-        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
+    pub(super) fn guarded(&self) -> Guarded<'_> {
+        Guarded { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint }
+    }
+
+    /// Why the user may not have JetStream do what an admitted message says.
+    #[inline(always)]
+    pub(crate) fn check_orders(&self, p: &Publication<'_>, result: &Matched) -> Option<Refusal> {
+        let user = self.permissions.as_ref()?;
         let (to, may_be_relayed) = (result.delivered_as(p.subject), result.may_be_relayed());
         let Publication { header_size, payload, .. } = *p;
-        from.denied_target(user, &Sent { to, header_size, payload, may_be_relayed })
+        self.guarded().check_orders(user, &Sent { to, header_size, payload, may_be_relayed })
     }
 
     /// Checks the reply subject of an admitted message.
@@ -128,7 +132,7 @@ impl Caller {
             return Reply::Refuse;
         }
         let Some(user) = &self.permissions else { return Reply::Keep };
-        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
+        let from = self.guarded();
         match from.may_get_response(user, p.reply) {
             true => Reply::Keep,
             false => from.check_foreign_reply(user, result.delivered_as(p.subject), p.reply, now),
@@ -150,8 +154,8 @@ impl Caller {
         // The client gets no error, so the log must explain why its ack is missing.
         const REMOVED: &str = "Reply subject removed from a message";
         if self.ctx().first_in_a_while(REMOVED) {
-            let reply = quote(p.reply);
-            self.client.log_warn(&format!("{REMOVED}: the user has no permission for {reply}"));
+            let refusal = Refusal { rule: Rule::Reply, subject: p.reply.to_vec() };
+            self.client.log_warn(&format!("{REMOVED} by the {refusal}"));
         }
         batch.deliver(by, &without_reply(p), result);
     }
@@ -159,20 +163,41 @@ impl Caller {
     /// Reports a publish permissions violation; returns the error text.
     #[cold]
     pub(super) fn publish_denied(&self, batch: &mut Batch, subject: &[u8]) -> String {
-        let subject = quote(subject);
-        let text = format!("Permissions Violation for Publish to {subject}");
-        self.error(batch, &text);
-        self.client.log_error(&format!("Publish Violation - Subject {subject}"));
+        self.violation(batch, Rule::Target, subject, "")
+    }
+
+    /// Reports the forbidden reply subject of a message to `to`; returns the error text.
+    #[cold]
+    pub(super) fn reply_denied(&self, batch: &mut Batch, to: &[u8], reply: &[u8]) -> String {
+        if !is_reserved(reply) {
+            let refusal = Refusal { rule: Rule::Reply, subject: reply.to_vec() };
+            return self.guard_refuses(batch, &refusal, to, reply);
+        }
+        self.violation(batch, Rule::Reply, reply, "")
+    }
+
+    /// Reports that a guard has refused a message to `to`, and answers it. Returns the error text.
+    #[cold]
+    pub(super) fn guard_refuses(
+        &self,
+        batch: &mut Batch,
+        refusal: &Refusal,
+        to: &[u8],
+        reply: &[u8],
+    ) -> String {
+        let text = self.violation(batch, refusal.rule, &refusal.subject, &format!(" - {refusal}"));
+        self.guarded().explain(refusal, to, reply, batch);
         text
     }
 
-    /// Reports a forbidden reply subject; returns the error text.
-    #[cold]
-    pub(super) fn reply_denied(&self, batch: &mut Batch, reply: &[u8]) -> String {
-        let reply = quote(reply);
-        let text = format!("Permissions Violation for Publish with Reply of {reply}");
+    /// Sends the error line that clients know, and logs it with `why`.
+    fn violation(&self, batch: &mut Batch, rule: Rule, subject: &[u8], why: &str) -> String {
+        let (told, logged) =
+            if rule == Rule::Reply { ("with Reply of", "Reply") } else { ("to", "Subject") };
+        let subject = quote(subject);
+        let text = format!("Permissions Violation for Publish {told} {subject}");
         self.error(batch, &text);
-        self.client.log_error(&format!("Publish Violation - Reply {reply}"));
+        self.client.log_error(&format!("Publish Violation - {logged} {subject}{why}"));
         text
     }
 

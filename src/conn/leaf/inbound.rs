@@ -8,11 +8,11 @@ use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::broker::Account;
 use crate::broker::links::JETSTREAM_LOCAL;
-use crate::conn::replies::{Reply, Requester, destinations};
-use crate::conn::targets::Sent;
+use crate::conn::guards::{Guarded, Refusal, Reply, Rule, Sent, destinations};
+use crate::wire::ack;
 use crate::wire::parser::parse_size;
 use crate::wire::peer::Message;
-use crate::wire::subject::{self, is_internal, split_return_path};
+use crate::wire::subject::{self, is_internal, of_letter, split_return_path};
 
 /// The prefix of acks, and of the reply subjects of a consumer's deliveries.
 const ACK: &[u8] = b"$JS.ACK.";
@@ -20,12 +20,14 @@ const ACK: &[u8] = b"$JS.ACK.";
 const RESPONSE: &[u8] = b"_R_.";
 
 /// What to do with a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Verdict {
     Deliver,
     /// Deliver it without its reply subject.
     DeliverBare,
     Drop,
+    /// A guard drops it.
+    Refuse(Box<Refusal>),
     /// The peer should not have sent it.
     Violation,
 }
@@ -47,33 +49,47 @@ impl Inbound<'_> {
         {
             return Verdict::Drop;
         }
+        let subject = without_path(message.subject);
+        if self.leaf.remote.is_none()
+            && ack::is_made_up(subject)
+            && let Some(refusal) = self.guarded().enforce(Rule::Ack, subject)
+        {
+            return Verdict::Refuse(Box::new(refusal));
+        }
         match self.user {
             None => Verdict::Deliver,
             Some(user) => self.judge_for(user, message, now),
         }
     }
 
+    pub(super) fn guarded(&self) -> Guarded<'_> {
+        Guarded { ctx: &self.leaf.ctx, account: self.account, endpoint: &self.leaf.endpoint }
+    }
+
     fn judge_for(&self, user: &Checker, message: &Message<'_>, now: Mono) -> Verdict {
         let (leaf, subject) = (self.leaf, without_path(message.subject));
         // A peer that connects can call itself the hub, so that alone earns no trust.
         let is_chosen_hub = leaf.remote.is_some() && !leaf.is_hub();
-        let is_listed = user.can_publish(subject);
+        let (is_listed, has_path) = (user.can_publish(subject), subject != message.subject);
         let allowed = is_listed
-            || is_exempt(user, subject)
-            || is_chosen_hub && subject.len() < message.subject.len()
+            || self.is_exempt(user, subject, has_path)
+            || is_chosen_hub && has_path
             || leaf.endpoint.reply_allowed(subject, now);
         if !allowed {
-            let is_unaware = is_internal(subject) || subject.starts_with(b"$MQTT.");
+            let is_unaware = is_internal(subject)
+                || subject.starts_with(b"$MQTT.")
+                || of_letter(subject).is_some();
             return if is_unaware { Verdict::Drop } else { Verdict::Violation };
         }
         if is_chosen_hub {
             return Verdict::Deliver;
         }
-        let from = Requester { ctx: &leaf.ctx, account: self.account, endpoint: &leaf.endpoint };
-        if !self.may_end_up(user, subject, is_listed)
-            || user.has_denials() && names_denied_target(&from, user, subject, message)
-        {
+        let from = self.guarded();
+        if !self.may_end_up(user, subject, is_listed) {
             return Verdict::Drop;
+        }
+        if let Some(refusal) = check_orders(&from, user, subject, message) {
+            return Verdict::Refuse(Box::new(refusal));
         }
         // With a reply subject, this ack also asks for the consumer's next messages.
         if !is_listed && subject.starts_with(ACK) && pulls(message) {
@@ -88,7 +104,9 @@ impl Inbound<'_> {
             // A return path would draw the responder's next message on that subject to the peer.
             None | Some(Reply::Keep) if reply.len() == message.reply.len() => Verdict::Deliver,
             None | Some(Reply::Keep | Reply::Remove) => Verdict::DeliverBare,
-            Some(Reply::Refuse) => Verdict::Drop,
+            Some(Reply::Refuse) => {
+                Verdict::Refuse(Box::new(Refusal { rule: Rule::Reply, subject: reply.to_vec() }))
+            }
         }
     }
 
@@ -96,8 +114,19 @@ impl Inbound<'_> {
     pub(super) fn allows(&self, subject: &[u8]) -> bool {
         self.user.is_none_or(|user| {
             let is_listed = user.can_publish(subject);
-            (is_listed || is_exempt(user, subject)) && self.may_end_up(user, subject, is_listed)
+            (is_listed || self.is_exempt(user, subject, false))
+                && self.may_end_up(user, subject, is_listed)
         })
+    }
+
+    /// Whether `subject` needs no entry in an `allow` list, since a server made it up. A response with a
+    /// return path may come before this cluster has learned of the interest in it.
+    fn is_exempt(&self, user: &Checker, subject: &[u8], has_path: bool) -> bool {
+        let is_awaited = || {
+            has_path && self.leaf.ctx.gateways.is_some() || self.account.awaits_response(subject)
+        };
+        (subject.starts_with(ACK) || subject.starts_with(RESPONSE) && is_awaited())
+            && !user.denies_publish(subject)
     }
 
     /// Whether `reply` is a subject for acks or responses that no mapping leads elsewhere.
@@ -123,20 +152,23 @@ impl Inbound<'_> {
     }
 }
 
-/// Whether a message to `subject` tells JetStream to publish where the user is denied that.
-fn names_denied_target(
-    from: &Requester<'_>,
+/// Why the user may not have JetStream do what a message to `subject` says.
+fn check_orders(
+    from: &Guarded<'_>,
     user: &Checker,
     subject: &[u8],
     message: &Message<'_>,
-) -> bool {
+) -> Option<Refusal> {
     let Message { header_size, payload, .. } = *message;
-    let names = |to: &[u8]| {
-        from.denied_target(user, &Sent { to, header_size, payload, may_be_relayed: true }).is_some()
+    if header_size.is_empty() && !user.has_denials() {
+        return None;
+    }
+    let check = |to: &[u8]| {
+        from.check_orders(user, &Sent { to, header_size, payload, may_be_relayed: true })
     };
     match destinations(from.account, subject) {
-        Some(all) => all.iter().any(|to| names(to)),
-        None => names(subject),
+        Some(all) => all.iter().find_map(|to| check(to)),
+        None => check(subject),
     }
 }
 
@@ -145,11 +177,6 @@ fn names_denied_target(
 fn keeps_local(user: &Checker, to: &[u8]) -> bool {
     let mut apis = JETSTREAM_LOCAL.iter().map(|all| all.as_bytes());
     apis.any(|all| subject::matches(to, all) && user.denies_publish(all))
-}
-
-/// Whether `subject` needs no entry in an `allow` list, since a server made it up.
-fn is_exempt(user: &Checker, subject: &[u8]) -> bool {
-    (subject.starts_with(ACK) || subject.starts_with(RESPONSE)) && !user.denies_publish(subject)
 }
 
 fn pulls(message: &Message<'_>) -> bool {

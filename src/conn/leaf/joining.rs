@@ -1,7 +1,7 @@
 //! Attaches a leaf connection to its account after the handshake, and detaches it at the end.
 
 use super::Leaf;
-use super::mqtt_permissions::extend_for_mqtt;
+use super::copies::{extend_for_letters, extend_for_mqtt};
 use crate::auth::permissions::{Checker, CheckerIds};
 use crate::auth::users::{Permissions, SubjectPermission};
 use crate::broker::endpoint::Owner;
@@ -24,6 +24,7 @@ impl Leaf {
         account: &Account,
     ) -> Result<(), CloseReason> {
         extend_for_mqtt(&mut permissions, self.remote.is_some());
+        extend_for_letters(&mut permissions);
         let [incoming, outgoing] = self.jetstream_denies(account);
         let with = |side: Option<SubjectPermission>, denied: Vec<String>| {
             let mut side = side.unwrap_or_default();

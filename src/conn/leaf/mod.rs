@@ -10,7 +10,7 @@
 //! inbound.rs   which of the peer's messages its permissions let in
 //! joining.rs   permissions, account limits and interest after the handshake
 //! domain.rs    which of JetStream's subjects cross
-//! mqtt_permissions.rs   which of MQTT's subjects cross
+//! copies.rs             which of MQTT's subjects and which dead letters cross
 //! notices.rs   what this server tells its own kind beyond upstream's protocol
 //! imports.rs   the imports that both sides apply
 //! registry.rs  the leaf connections of a server
@@ -21,13 +21,13 @@
 //! both sides: the leaf node learns them, and does not send forbidden messages at all.
 
 mod accept;
+mod copies;
 mod dial;
 mod domain;
 mod imports;
 mod inbound;
 mod joining;
 mod listed;
-mod mqtt_permissions;
 mod notices;
 mod opening;
 mod registry;

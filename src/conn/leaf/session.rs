@@ -5,9 +5,11 @@ use super::inbound::{Inbound, Verdict};
 use crate::auth::authenticator::UserLimits;
 use crate::auth::permissions::Checker;
 use crate::base::text::quote;
+use crate::broker::endpoint::Owner;
 use crate::broker::leaf_payload::PayloadLimit;
 use crate::broker::{Account, CloseReason};
 use crate::conn::client::LeafLogin;
+use crate::conn::guards::{Refusal, Rule};
 use crate::conn::peer::pulse::Pulsing;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::wire::peer::{Message, Names, Op};
@@ -143,6 +145,9 @@ impl Session<'_> {
                 &bare
             }
             Verdict::Drop => return self.refused("Dropped", message),
+            Verdict::Refuse(refusal) => {
+                return self.guard_refuses(read, &inbound, &refusal, message);
+            }
             Verdict::Violation if leaf.is_hub() => {
                 return leaf.violation("Publish", message.subject);
             }
@@ -152,6 +157,27 @@ impl Session<'_> {
             let error =
                 format!("-ERR 'Permissions Violation for Publish to {}'\r\n", quote(&denied));
             read.batch.control(&leaf.endpoint, error.as_bytes());
+        }
+    }
+
+    /// Logs why a guard has dropped a message, and answers it.
+    #[cold]
+    fn guard_refuses(
+        &self,
+        read: &mut Read<'_>,
+        inbound: &Inbound<'_>,
+        refusal: &Refusal,
+        message: &Message<'_>,
+    ) {
+        let Message { subject, reply, .. } = *message;
+        if self.leaf.ctx.first_in_a_while(&format!("{:?} in {}", refusal.rule, self.account.name)) {
+            self.leaf
+                .log_error(&format!("Dropped a message to {} by the {refusal}", quote(subject)));
+        }
+        match refusal.rule {
+            // A consumer of the same name behind the connection may have taken it, and answers.
+            Rule::Ack if !reply.is_empty() => self.leaf.report_no_responders(subject, reply),
+            _ => inbound.guarded().explain(refusal, subject, reply, read.batch),
         }
     }
 

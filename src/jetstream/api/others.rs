@@ -14,6 +14,7 @@ use crate::jetstream::common::response::{PREFIX, envelope};
 use crate::jetstream::consumer;
 use crate::jetstream::context::Context;
 use crate::jetstream::stream::JsAccount;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// An account without JetStream on a JetStream-enabled server.
@@ -89,6 +90,11 @@ impl Service for DisabledAccount {
             if let Some((client, account)) = self.relayed(asker, by) {
                 let request = Request::new(arrival, by, Some(client));
                 spokes::take(&account, request, by, posts);
+            } else if self.account.borrows_jetstream.load(Ordering::Relaxed) {
+                // JetStream behind a leaf connection may respond.
+                if self.account.stats.leaf_connections.load(Ordering::Relaxed) == 0 {
+                    consumer::no_responders(&self.account, subject, reply, posts);
+                }
             } else if !self.account.is_system
                 && direct.iter().any(|begin| request.starts_with(begin))
             {

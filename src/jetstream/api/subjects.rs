@@ -3,23 +3,52 @@
 use super::{DIRECT, PREFIX, Pacer, routes};
 use crate::base::disk::DiskUse;
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Consumers, Line, Posts, Service, SlowLink};
+use crate::broker::{Arrival, Assets, Line, Posts, Service, SlowLink};
 use crate::jetstream::common::account::{ACK, FLOW_CONTROL};
 use crate::jetstream::common::request::Request;
-use crate::jetstream::consumer;
+use crate::jetstream::consumer::{self, StreamExt};
+use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::stream::JsAccount;
+use crate::model::{ConsumerConfig, StreamConfig};
 use crate::wire::subject;
 use std::sync::Arc;
 
 /// Has the API and the consumers serve the clients of an account.
 pub fn serve(account: &Arc<JsAccount>) {
     account.set_service(Arc::<JsAccount>::downgrade(account) as _);
-    account.account.set_consumers(Arc::<JsAccount>::downgrade(account) as _);
+    account.account.set_assets(Arc::<JsAccount>::downgrade(account) as _);
 }
 
-impl Consumers for JsAccount {
+impl Assets for JsAccount {
     fn take_ack(&self, subject: &[u8]) -> bool {
         consumer::is_ack_of(self, subject)
+    }
+
+    fn stream_config(&self, name: &str) -> Option<Arc<StreamConfig>> {
+        all_streams(self).get(name).cloned()
+    }
+
+    fn stream_at(&self, to: &[u8]) -> Option<Arc<StreamConfig>> {
+        let takes = |config: &&Arc<StreamConfig>| {
+            config.subjects.iter().any(|own| subject::matches(to, own.as_bytes()))
+        };
+        let all = all_streams(self);
+        all.candidates(&[String::from_utf8_lossy(to).into_owned()]).find(takes).cloned()
+    }
+
+    fn consumer_config(&self, stream: &str, name: &str) -> Option<Arc<ConsumerConfig>> {
+        match self.node() {
+            Some(node) => Some(node.consumer(&self.account.name, stream, name)?.config.clone()),
+            None => Some(self.stream(stream).ok()?.consumer(name).ok()?.config()),
+        }
+    }
+}
+
+/// The account's streams on all servers.
+fn all_streams(account: &JsAccount) -> Arc<Catalog> {
+    match account.node() {
+        Some(node) => node.table().configs(&account.account.name),
+        None => account.catalog(),
     }
 }
 

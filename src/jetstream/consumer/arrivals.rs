@@ -2,6 +2,7 @@
 
 use super::core::{Request as Pull, Token, is_reserved, nak_delay};
 use super::outlet::{Out, answer};
+use super::turn::source;
 use super::{Consumer, State, StreamExt};
 use crate::base::limits::{MAX_WAITING_PULLS, TERM_REASON_MAX};
 use crate::broker::account::Account;
@@ -11,7 +12,8 @@ use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::common::request::Request;
 use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::stream::{JsAccount, Stream};
-use crate::wire::{headers, subject};
+use crate::store::stream::StoredMessage;
+use crate::wire::{ack, headers, subject};
 use std::sync::Arc;
 
 /// The log quotes this many bytes of a bad `-NAK`.
@@ -31,16 +33,20 @@ fn names<'a>(account: &JsAccount, rest: &'a [u8], short: usize) -> Option<Names<
     Some((tokens.next()?, tokens.next()?, tokens.rest()?))
 }
 
-/// The stream that the subject of an ack or a flow control reply names.
+/// The names in the subject of an ack or a flow control reply.
+fn names_in<'a>(account: &JsAccount, subject: &'a [u8]) -> Option<Names<'a>> {
+    match subject.strip_prefix(b"$JS.ACK.") {
+        Some(rest) => names(account, rest, 7),
+        None => names(account, subject.strip_prefix(b"$JS.FC.")?, 3),
+    }
+}
+
+/// The stream that such a subject names.
 pub(in crate::jetstream) fn stream_of<'a>(
     account: &JsAccount,
     subject: &'a [u8],
 ) -> Option<&'a [u8]> {
-    let names = match subject.strip_prefix(b"$JS.ACK.") {
-        Some(rest) => names(account, rest, 7),
-        None => names(account, subject.strip_prefix(b"$JS.FC.")?, 3),
-    };
-    names.map(|(stream, ..)| stream)
+    names_in(account, subject).map(|(stream, ..)| stream)
 }
 
 /// The line in which messages about a stream or its consumers wait for the disk.
@@ -167,10 +173,9 @@ impl Consumer {
     }
 }
 
-/// Whether `subject` is an ack subject of one of the account's consumers, on any server.
+/// Whether `subject` is for acks or flow control replies to one of the account's consumers, on any server.
 pub fn is_ack_of(account: &JsAccount, subject: &[u8]) -> bool {
-    let to = subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(account, rest, 7));
-    let Some((stream, name, _)) = to else { return false };
+    let Some((stream, name, _)) = names_in(account, subject) else { return false };
     let Some(node) = account.node() else { return find(account, stream, name).is_some() };
     let (stream, name) = (String::from_utf8_lossy(stream), String::from_utf8_lossy(name));
     node.consumer(&account.account.name, &stream, &name).is_some()
@@ -200,7 +205,7 @@ pub fn acknowledge(
         });
         match found {
             Some((stream, consumer)) => {
-                consumer.acknowledged(&stream, account, arrivals, numbers_at, posts);
+                consumer.acknowledged(&stream, account, arrivals, (numbers_at, by), posts);
             }
             None => {
                 for arrival in arrivals {
@@ -211,13 +216,24 @@ pub fn acknowledge(
     }
 }
 
+/// Whether an ack with these `numbers` is for this consumer's message at `seq`. Clients of the account
+/// may leave the message's time out; imports and leaf connections let no such ack pass.
+#[inline]
+fn is_own(stream: &Stream, state: &mut State, seq: u64, numbers: &[u8]) -> bool {
+    let Some(time_ns) = subject::tokens(numbers).nth(3).and_then(ack::time) else { return true };
+    state.core.is_own(seq, time_ns).unwrap_or_else(|| {
+        let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
+        state.core.is_own_by(&mut source(&mut messages, &mut message), seq, time_ns)
+    })
+}
+
 impl Consumer {
     fn acknowledged(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         account: &JsAccount,
         arrivals: &[Arrival<'_>],
-        numbers_at: usize,
+        (numbers_at, by): (usize, &Publisher<'_>),
         posts: &mut Posts,
     ) {
         let mut state = self.state.lock();
@@ -230,8 +246,12 @@ impl Consumer {
         self.checked(&mut state, posts, |state, posts| {
             let now = self.now();
             for arrival in arrivals {
-                let Some(token) = Token::parse(&arrival.subject[numbers_at..]) else { continue };
-                wake |= self.answered(state, account, arrival, token, now, posts);
+                let numbers = &arrival.subject[numbers_at..];
+                let Some(token) = Token::parse(numbers) else { continue };
+                match is_own(stream, state, token.seq, numbers) {
+                    true => wake |= self.answered(state, account, arrival, token, now, posts),
+                    false => unknown_consumer(&account.account, arrival, by, posts),
+                }
             }
             if state.core.has_letters() {
                 self.answer_terms(state, posts);

@@ -7,7 +7,7 @@ use super::turn::source;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
 use crate::broker::Posts;
-use crate::jetstream::group::extensions::log_unusable;
+use crate::jetstream::group::extensions::log_extensions;
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions, Status};
@@ -133,10 +133,11 @@ impl Consumer {
         }))
     }
 
-    /// Logs the `ext.` keys that cannot be used.
-    pub(super) fn log_unusable_extensions(&self) {
-        let label = || format!("consumer '{}'", self.label());
-        log_unusable(&self.ctx, ConsumerExtensions::status(&self.config()), label);
+    /// Logs the `ext.` keys that cannot be used, and the extensions that it had `before` an update.
+    pub(super) fn log_extensions(&self, before: Option<&ConsumerConfig>) {
+        let (config, label) = (self.config(), || format!("consumer '{}'", self.label()));
+        let ended = before.map(|before| ConsumerExtensions::ended(before, &config));
+        log_extensions(&self.ctx, ConsumerExtensions::status(&config), ended, label);
     }
 
     /// Updates `num_pending` and `push_bound`, and drops requests that lost their subscriber.

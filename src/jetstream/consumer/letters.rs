@@ -159,8 +159,12 @@ impl Consumer {
             .then(|| state.letter_inbox.get_or_insert_with(|| DeadLetterInbox::new(self)).clone())
     }
 
-    /// Confirms each `+TERM` whose letter has ended, as other acknowledgements are confirmed.
+    /// Confirms each `+TERM` whose letter has ended, as other acknowledgements are confirmed. Logs that
+    /// letters have begun to fail.
     pub(super) fn answer_terms(self: &Arc<Self>, state: &mut State, posts: &mut Posts) {
+        if let Some(error) = state.core.take_letter_error() {
+            self.warn(format_args!("Dead letters of consumer '{}' wait: {error}", self.label()));
+        }
         for reply in state.core.take_answerable() {
             confirm(state, &self.account, reply, posts);
         }

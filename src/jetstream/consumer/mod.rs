@@ -293,7 +293,7 @@ impl Consumer {
     /// acks and flow control replies would find no consumer. In a cluster, its election starts it.
     pub fn start(self: &Arc<Self>) {
         if !self.ctx.is_clustered() {
-            self.log_unusable_extensions();
+            self.log_extensions(None);
             self.watch_interest(&mut self.state.lock());
             self.fire_timer_now();
         }
@@ -342,7 +342,7 @@ impl Consumer {
             }
         }
         if self.leads() {
-            self.log_unusable_extensions();
+            self.log_extensions(Some(&old));
         }
         if old.pause_until != config.pause_until {
             match self.leads() {

@@ -24,8 +24,19 @@ impl Group {
     }
 }
 
-/// Logs the `ext.` keys of a stream or consumer that cannot be used.
-pub fn log_unusable(ctx: &Context, status: Option<Status>, asset: impl Fn() -> String) {
+/// Logs the `ext.` keys of a stream or consumer that cannot be used, and the extensions that an update
+/// has `ended`: a tool that replaces all metadata does that unasked.
+pub fn log_extensions(
+    ctx: &Context,
+    status: Option<Status>,
+    ended: Option<Vec<&str>>,
+    asset: impl Fn() -> String,
+) {
+    for name in ended.into_iter().flatten() {
+        ctx.hub
+            .log
+            .warn(format_args!("An update has turned off ext.{name} of JetStream {}", asset()));
+    }
     for error in status.iter().flat_map(|status| &status.errors) {
         ctx.hub.log.warn(format_args!("JetStream {} ignores its {error}", asset()));
     }

@@ -5,7 +5,7 @@ use super::sourcing::SourceInfo;
 use super::{JsAccount, Stream};
 use crate::base::json;
 use crate::jetstream::events::Action;
-use crate::jetstream::group::extensions::log_unusable;
+use crate::jetstream::group::extensions::log_extensions;
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::assignment::StreamAssignment;
@@ -62,11 +62,12 @@ impl Stream {
         Some(StreamExtInfo { status, rate })
     }
 
-    /// Logs the `ext.` keys that cannot be used.
-    pub(super) fn log_unusable_extensions(&self) {
+    /// Logs the `ext.` keys that cannot be used, and the extensions that it had `before` an update.
+    pub(super) fn log_extensions(&self, before: Option<&StreamConfig>) {
         let Some(account) = self.account.upgrade() else { return };
         let label = || format!("stream '{} > {}'", account.account.name, self.name);
-        log_unusable(&self.ctx, StreamExtensions::status(&self.config()), label);
+        let ended = before.map(|before| StreamExtensions::ended(before, &self.config()));
+        log_extensions(&self.ctx, StreamExtensions::status(&self.config()), ended, label);
     }
 
     /// The state of the mirror's origin, or of each source.

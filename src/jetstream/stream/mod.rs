@@ -177,7 +177,7 @@ impl Stream {
 
     /// Starts ingesting from the stream's subjects and origins.
     fn start_ingest(self: &Arc<Self>) {
-        self.log_unusable_extensions();
+        self.log_extensions(None);
         self.subscribe(&self.config().subjects);
         self.begin();
         self.sourcing.follow(self, None);

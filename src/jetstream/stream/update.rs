@@ -40,7 +40,7 @@ impl Stream {
         }
         self.ctx.reservations.change(Some(&new), Some(&old));
         if self.leads() && !self.group().is_some_and(|group| group.is_draining()) {
-            self.log_unusable_extensions();
+            self.log_extensions(Some(&old));
             self.subscribe(&new.subjects);
         }
         self.begin();

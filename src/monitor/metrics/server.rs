@@ -104,7 +104,7 @@ fn accounts(monitor: &Monitor, text: &mut Text) {
     });
     let help = "Messages per second that an account may publish on this server.";
     t.gauge("nats_account_max_publish_rate_messages", help, |a| {
-        a.limits().publish_rate?.msgs.map(NonZeroU64::get)
+        a.limits().publish_rate?.msgs_per_second()
     });
     let help = "Bytes per second that an account may publish on this server.";
     t.gauge("nats_account_max_publish_rate_bytes", help, |a| {

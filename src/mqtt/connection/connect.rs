@@ -98,6 +98,11 @@ impl Connection {
         if let Some(will) = connect.will.as_ref().filter(|_| self.version == Version::V5) {
             self.check_payload(will.size(), 0)?;
         }
+        if let Some(throttle) = self.inner.who.client.throttle().filter(|_| connect.will.is_some())
+            && throttle.is_empty(self.inner.who.hub.env.clock().now())
+        {
+            drop(Box::pin(self.inner.pause(&throttle)).await);
+        }
         self.allowance().admit(pin!(self.enter(connect, &granted, &options.mqtt))).await
     }
 

@@ -76,6 +76,10 @@ impl Connection {
         {
             self.inner.who.client.log_error(&problem);
         }
+        if let Some((will, throttle)) = will.as_ref().zip(self.inner.who.client.throttle()) {
+            // A will keeps its place before the client's next connection, so that one waits instead.
+            throttle.overdraw(will.payload.len(), sessions.api.hub.env.clock().now());
+        }
         let is_kept = will.is_some_and(|will| will.qos > 0 || will.retain);
         if has_detached {
             sessions.left(&session.id);

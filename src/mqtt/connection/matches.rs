@@ -225,7 +225,7 @@ impl Matches {
 /// Whether permissions deny the retained message of `subject`.
 pub(super) fn is_denied(permissions: Option<&Checker>, subject: &[u8]) -> bool {
     permissions.is_some_and(|user| {
-        user.denies_delivery(subject, None) || user.denies_delivery_by_mqtt(subject)
+        user.denies_delivery(subject, None) || user.denies_delivery_as_copy(subject)
     })
 }
 

@@ -213,13 +213,18 @@ impl Connection {
         let result = match batch.admit(&self.inner.who.publisher(*now), &publication) {
             Ok(result)
                 if !topic::is_reserved(result.delivered_as(subject))
-                    && self.inner.who.denied_target(&publication, &result).is_none() =>
+                    && self.inner.who.check_orders(&publication, &result).is_none() =>
             {
                 result
             }
             Ok(result) | Err(result) => {
-                let (qos, identifier) =
-                    if let Cause::Packet(identifier) = cause { (qos, identifier) } else { (0, 0) };
+                let (qos, identifier) = match cause {
+                    Cause::Packet(identifier) => {
+                        self.inner.who.client.refund(subject, payload.len());
+                        (qos, identifier)
+                    }
+                    _ => (0, 0),
+                };
                 self.deny(result.delivered_as(subject), qos, identifier);
                 return Ok(());
             }

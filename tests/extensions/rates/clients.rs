@@ -216,6 +216,66 @@ fn acks_are_not_charged() {
 }
 
 #[test]
+fn what_only_looks_like_an_ack_is_charged() {
+    let server = Server::start(&(accounts(TRICKLE, "") + JETSTREAM));
+    let mut owner = server.client("a2");
+    owner.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    let config = json!({"durable_name": "C", "ack_policy": "explicit"});
+    owner.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
+    owner.subscribe("$JS.ACK.S.C.>");
+    owner.flush();
+    let mut first = server.client("a");
+    first.publish("passes", "", "", large());
+    first.flush();
+    let subjects = ["$JS.FC.data", "$JS.ACK.S.none.1.1.1.1.0", "$JS.ACK.S.C.1.1.1.1.0"];
+    let _clients = subjects.map(|subject| {
+        let mut client = server.client("a");
+        client.publish(subject, "", "", "data");
+        client
+    });
+    assert!(paused(&server, 3).iter().all(|one| one["in_msgs"] == 0));
+}
+
+#[test]
+fn denied_messages_cost_the_account_nothing() {
+    let server = Server::start(&accounts("permissions: {publish: {deny: '>'}}", TRICKLE));
+    let mut denied = server.client("a");
+    for _ in 0..3 {
+        denied.publish("x", "", "", large());
+    }
+    denied.flush();
+    let mut other = server.client("a2");
+    other.publish("x", "", "", "passes");
+    other.flush();
+}
+
+#[test]
+fn clients_that_have_hung_up_take_no_place() {
+    let limits = format!("{TRICKLE}, limits {{ max_connections: 2 }}");
+    let server = Server::start(&(accounts("", &limits) + "max_connections: 2"));
+    let login = json!({"user": "a", "pass": "a"});
+    for _ in 0..5 {
+        let mut job =
+            eventually("a place is free", || Client::try_connect(server.port, &login).ok());
+        overdraw(&mut job);
+    }
+    paused(&server, 5);
+}
+
+#[test]
+fn a_rate_may_have_a_fraction() {
+    let server = Server::start(&accounts("publish_rate { msgs: 0.001, bytes: '1.5MB' }", ""));
+    let mut client = server.client("a");
+    client.send("PUB passes 0\r\n\r\nPUB waits 0\r\n\r\n");
+    let shown = paused(&server, 1).remove(0);
+    assert_eq!(shown["in_msgs"], 1);
+    assert_eq!(
+        shown["publish_rate"]["user"],
+        json!({"msgs": 0.001, "bytes": 1_572_864, "burst": "1s"})
+    );
+}
+
+#[test]
 fn websocket_clients_are_charged() {
     let port = free_port();
     let websocket = format!("websocket {{ listen: 127.0.0.1:{port}, no_tls: true }}");
@@ -291,7 +351,7 @@ fn wrong_keys_and_values_are_refused_by_name() {
         ("{ msg: 1 }", r#"publish_rate: "msg" is unknown"#),
         ("{ msgs: 0 }", r#"publish_rate: "msgs" must be a number above 0, not "0""#),
         ("{ bytes: -1 }", r#""bytes" must be a number above 0, not "-1""#),
-        ("{ msgs: 1.5 }", r#""msgs" must be a number above 0, not "1.5""#),
+        ("{ msgs: '1.5.1' }", r#""msgs" must be a number above 0, not "1.5.1""#),
         ("{ msgs: 1, burst: 1m }", "put this burst in quotes"),
         ("{ burst: 5 }", r#""burst" needs msgs or bytes"#),
         ("{ msgs: 1, burst: 0s }", r#""burst" must be a number or a time above 0, not "0s""#),

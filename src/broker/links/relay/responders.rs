@@ -48,6 +48,18 @@ impl Account {
         subject.starts_with(b"_R_.") && !self.reaches_somebody(subject)
     }
 
+    /// Whether a message to `subject`, under `_R_.`, answers an open request. Other servers decide
+    /// that for their own.
+    pub(crate) fn awaits_response(&self, subject: &[u8]) -> bool {
+        let named = self.sublist.find(subject, |sub| sub.subject().starts_with(b"_R_."));
+        named.is_some_and(|sub| match self.links.relay.get() {
+            Some(relay) if std::ptr::eq(sub.endpoint().as_ptr(), Arc::as_ptr(&relay.endpoint)) => {
+                sub.sid() != ANSWERS || relay.debts.get(subject).is_some()
+            }
+            _ => true,
+        })
+    }
+
     /// Whether a request or response to `subject` has a recipient, here or behind imports.
     #[cold]
     pub(in crate::broker) fn reaches_somebody(self: &Arc<Self>, subject: &[u8]) -> bool {

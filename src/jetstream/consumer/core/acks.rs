@@ -1,6 +1,6 @@
 //! Acknowledgements: `+ACK`, `-NAK`, `+WPI` and `+TERM`.
 
-use super::{Core, Entry, Event, Held, Outlet, Update};
+use super::{Core, Entry, Event, Held, Outlet, Source, Update};
 use crate::base::duration::GoDuration;
 use crate::base::json;
 use crate::base::text::parse_u64;
@@ -53,6 +53,41 @@ pub fn nak_delay(argument: &[u8]) -> Result<Option<i64>, String> {
 }
 
 impl Core {
+    /// Whether an ack for `seq` that names this time is for a delivery of this consumer, and not for one
+    /// of the same name in another account or domain, or of a stream that was here before. `None` if
+    /// only the stream can tell.
+    pub fn is_own(&self, seq: u64, time_ns: u64) -> Option<bool> {
+        let Some(entry) = self.pending.get(seq) else {
+            let covers_others =
+                self.config.ack_policy != AckPolicy::Explicit && seq > self.floor.stream_seq;
+            // Otherwise it changes nothing.
+            return (!covers_others && !self.redelivered.contains_key(&seq)).then_some(true);
+        };
+        entry.was_stored_at(time_ns)
+    }
+
+    /// Like [`Core::is_own`], by the stored message. An ack counts if that is gone.
+    pub fn is_own_by(&mut self, source: &mut Source<'_>, seq: u64, time_ns: u64) -> bool {
+        if source.store.load(seq, source.message).is_err() {
+            return true;
+        }
+        let stored_at = source.message.time_ns as u64;
+        self.pending.get_mut(seq).into_iter().for_each(|entry| entry.set_stored_at(stored_at));
+        stored_at == time_ns
+    }
+
+    /// Whether the consumer has an extension, and a later delivery than `token`'s is out. That one's
+    /// worker then decides about a redelivery, a dead letter and the key.
+    pub(super) fn is_overtaken(&self, token: Token) -> bool {
+        self.has_extensions()
+            && self.pending.get(token.seq).is_some_and(Entry::awaits_ack)
+            && token.deliveries < self.deliveries(token.seq)
+    }
+
+    fn has_extensions(&self) -> bool {
+        self.keys.is_some() || self.letters.is_some()
+    }
+
     /// Acknowledges a message, or all up to it. Returns whether the client gets a reply. With
     /// `sampled`, the latency is published as a metric.
     pub fn ack(&mut self, token: Token, sampled: bool, now: i64, out: &mut dyn Outlet) -> bool {
@@ -68,6 +103,9 @@ impl Core {
         match self.config.ack_policy {
             AckPolicy::None => return false,
             AckPolicy::Explicit => {
+                if self.keys.is_some() {
+                    self.worker_finished(token, now);
+                }
                 if let Some(letters) = &mut self.letters {
                     letters.close(seq);
                 }
@@ -130,12 +168,16 @@ impl Core {
         let known = consumer_seq > self.floor.consumer_seq
             && consumer_seq <= self.delivered.consumer_seq.saturating_add(1)
             && self.pending.held(seq) == Some(Held::No);
-        if !known {
+        if self.is_overtaken(token) {
             return;
+        } else if !known {
+            return self.worker_finished(token, now);
         }
         self.last_used = now;
         out.event(Event::Naked { seq, consumer_seq, deliveries });
-        let Some(delay) = delay else {
+        // After the last delivery, a delay would only hold up the dead letter and the key.
+        let Some(delay) = delay.filter(|_| !(self.has_extensions() && self.is_exhausted(seq)))
+        else {
             if !self.exhausted(seq, out) {
                 self.queue(seq);
             }
@@ -158,6 +200,7 @@ impl Core {
     /// Restarts the ack wait, because the client is still working on the message.
     pub fn progress(&mut self, token: Token, now: i64) {
         self.last_used = now;
+        self.worker_goes_on(token, now);
         if let Some(entry) = self.pending.get_mut(token.seq).filter(|it| it.held == Held::No) {
             entry.time = now;
             let (consumer_seq, seq) = (entry.consumer_seq, token.seq);

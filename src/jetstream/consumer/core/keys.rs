@@ -5,13 +5,18 @@
 //! else is stored: the counts are rebuilt from the subjects of the pending messages.
 
 use super::pending::{Entry, Held, NO_KEY};
-use super::{Core, Event, Outlet, Source, StopReason};
-use crate::base::limits::FREE_PENDING;
+use super::{Core, Event, Outlet, Source, StopReason, Token};
+use crate::base::limits::{FREE_PENDING, HELD_BACK_MAX};
 use crate::broker::hash::Seed;
 use crate::jetstream::plan::extensions::KeyLimits;
 use crate::store::stream::StoreError;
 use hashbrown::HashTable;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Once the consumer has deferred all that it may, fewer deferred messages than this leaving in this
+/// time show that their keys are stuck. It then defers twice as many, to reach the other keys. Behind
+/// keys that move, reading ahead would only cost memory.
+const STUCK: (usize, i64) = (100, 250_000_000);
 
 /// A key that has pending messages. Its hash stands for it: two keys with the same one would only
 /// share a limit.
@@ -33,6 +38,17 @@ struct Waiter {
     seq: u64,
 }
 
+/// A worker that may still have a message which an earlier delivery's worker has finished.
+#[derive(Debug)]
+struct Overtaken {
+    deliveries: u64,
+    /// Its ack wait, and when that ends.
+    wait: i64,
+    until: i64,
+    /// The message, once it is no longer pending. It keeps its place in its key.
+    entry: Option<Entry>,
+}
+
 /// The keys of a consumer's pending messages.
 #[derive(Debug, Default)]
 pub struct Keys {
@@ -49,11 +65,24 @@ pub struct Keys {
     ready: BTreeSet<u64>,
     /// The advisory of a full deferred set was published.
     has_warned: bool,
+    /// How often the limit of deferred messages has doubled; see [`STUCK`].
+    doublings: u32,
+    /// When to look whether the keys are stuck, and how many deferred messages have left meanwhile.
+    stall: Option<(i64, usize)>,
+    /// By sequence.
+    overtaken: BTreeMap<u64, Overtaken>,
+    /// None of their ack waits ends earlier.
+    overtaken_due: Option<i64>,
 }
 
 impl Keys {
     fn new(limits: KeyLimits) -> Box<Self> {
         Box::new(Self { limits, ..Self::default() })
+    }
+
+    /// When there is something to do.
+    pub(super) fn next_due(&self) -> Option<i64> {
+        self.stall.map(|(at, _)| at).into_iter().chain(self.overtaken_due).min()
     }
 
     /// The hash and the limit of a subject's key, if it has one.
@@ -219,8 +248,55 @@ impl Core {
 
     /// Frees the key of a message that is no longer pending.
     pub(super) fn free_key(&mut self, entry: &Entry) {
-        if let Some(next) = self.keys.as_mut().and_then(|keys| keys.remove(entry)) {
+        let Some(keys) = &mut self.keys else { return };
+        if let Some(worker) = keys.overtaken.get_mut(&entry.seq) {
+            worker.entry = Some(*entry);
+        } else if let Some(next) = keys.remove(entry) {
             self.resume(next);
+        }
+    }
+
+    /// Notes that the worker of `token` is done with its message. While the worker of a later delivery
+    /// is not, the key stays taken.
+    pub(super) fn worker_finished(&mut self, token: Token, now: i64) {
+        let Token { seq, .. } = token;
+        let later = self.pending.get(seq).filter(|it| it.key != NO_KEY && self.is_overtaken(token));
+        let later = later.map(|entry| {
+            let (deliveries, wait) = (self.deliveries(seq), self.ack_wait(seq));
+            let until = entry.time.min(now).saturating_add(wait);
+            Overtaken { deliveries, wait, until, entry: None }
+        });
+        let Some(keys) = &mut self.keys else { return };
+        if let Some(later) = later {
+            keys.overtaken_due = keys.overtaken_due.into_iter().chain([later.until]).min();
+            keys.overtaken.insert(seq, later);
+        } else if keys.overtaken.get(&seq).is_some_and(|it| it.deliveries <= token.deliveries) {
+            self.end_overtaken(seq);
+        }
+    }
+
+    /// Restarts the ack wait of such a later worker.
+    pub(super) fn worker_goes_on(&mut self, token: Token, now: i64) {
+        let worker = self.keys.as_mut().and_then(|keys| keys.overtaken.get_mut(&token.seq));
+        worker.into_iter().for_each(|worker| worker.until = now.saturating_add(worker.wait));
+    }
+
+    fn end_overtaken(&mut self, seq: u64) {
+        let worker = self.keys.as_mut().and_then(|keys| keys.overtaken.remove(&seq));
+        worker.and_then(|worker| worker.entry).into_iter().for_each(|entry| self.free_key(&entry));
+    }
+
+    /// Handles the deadlines of [`Keys::next_due`].
+    pub(super) fn tick_keys(&mut self, now: i64) {
+        let Some(keys) = &mut self.keys else { return };
+        if let Some((_, left)) = keys.stall.take_if(|(at, _)| *at <= now) {
+            keys.doublings += u32::from(left < STUCK.0);
+        }
+        if keys.overtaken_due.is_some_and(|at| at <= now) {
+            let ends = keys.overtaken.iter().map(|(seq, worker)| (*seq, worker.until));
+            let (ended, others): (Vec<_>, Vec<_>) = ends.partition(|(_, until)| *until <= now);
+            keys.overtaken_due = others.into_iter().map(|(_, until)| until).min();
+            ended.into_iter().for_each(|(seq, _)| self.end_overtaken(seq));
         }
     }
 
@@ -250,6 +326,7 @@ impl Core {
     pub(super) fn next_deferred(
         &mut self,
         source: &mut Source<'_>,
+        now: i64,
         out: &mut dyn Outlet,
     ) -> Result<bool, StopReason> {
         while let Some(seq) = self.keys.as_ref().and_then(|keys| keys.ready.first().copied()) {
@@ -264,24 +341,39 @@ impl Core {
             }
             self.keys.iter_mut().for_each(|keys| _ = keys.ready.remove(&seq));
         }
-        let deferred = self.pending.deferred();
-        let is_full =
-            deferred >= self.most_pending() || self.is_crowded && deferred >= FREE_PENDING;
-        if is_full { Err(StopReason::AckPending) } else { Ok(false) }
+        let (deferred, usual) = (self.pending.deferred(), self.most_pending());
+        if deferred >= usual.max(HELD_BACK_MAX) || self.is_crowded && deferred >= FREE_PENDING {
+            return Err(StopReason::AckPending);
+        }
+        let Some(keys) = &mut self.keys else { return Ok(false) };
+        let most = |doublings: u32| usual.saturating_mul(1_usize << doublings);
+        while keys.doublings > 0 && deferred < most(keys.doublings) / 4 {
+            keys.doublings -= 1;
+        }
+        if deferred < most(keys.doublings) {
+            return Ok(false);
+        }
+        keys.stall.get_or_insert((now.saturating_add(STUCK.1), 0));
+        Err(StopReason::AckPending)
     }
 
-    /// The limit of `max_ack_pending`, which deferred messages and letters have each.
+    /// The limit of `max_ack_pending`.
     pub(super) fn most_pending(&self) -> usize {
         usize::try_from(self.config.max_ack_pending).ok().filter(|it| *it > 0).unwrap_or(usize::MAX)
     }
 
     /// Notes the delivery of a message if it was deferred. Returns whether it was.
-    pub(super) fn sent_deferred(&mut self, seq: u64, now: i64) -> bool {
-        if !self.keys.as_mut().is_some_and(|keys| keys.ready.remove(&seq)) {
+    pub(super) fn sent_deferred(&mut self, seq: u64, time_ns: i64, now: i64) -> bool {
+        let Some(keys) = self.keys.as_mut() else { return false };
+        if !keys.ready.remove(&seq) {
             return false;
         }
+        keys.stall.iter_mut().for_each(|(_, left)| *left += 1);
         self.pending.hold(seq, Held::No);
-        self.pending.get_mut(seq).into_iter().for_each(|entry| entry.time = now);
+        if let Some(entry) = self.pending.get_mut(seq) {
+            entry.time = now;
+            entry.set_stored_at(time_ns as u64);
+        }
         self.watch_acks(seq, now);
         true
     }

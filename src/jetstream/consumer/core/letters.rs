@@ -2,6 +2,8 @@
 
 use super::pending::Held;
 use super::{Core, Event, Outlet, Source, Token};
+use crate::base::limits::HELD_BACK_MAX;
+use crate::base::text::parse_u64;
 use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::plan::extensions::DeadLetterReasons;
 use crate::store::stream::{StoreError, StoredMessage};
@@ -12,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const LETTER_PREFIX: &str = "$DLQ.";
 /// The most letters that wait for their target's answer.
 const WINDOW: usize = 32;
-/// The first and the longest pause before a letter is sent again.
+/// The shortest and the longest pause between two rounds of up to [`WINDOW`] letters that have failed.
+/// A letter fails if it has no answer after the shortest, though a later one counts.
 const PAUSES: (i64, i64) = (500_000_000, 16_000_000_000);
 /// A letter has this many bytes of the text of `+TERM`, and `ext` of a target's error.
 const TEXT_MAX: usize = 1024;
@@ -39,18 +42,13 @@ pub struct DeadLetter {
     pub text: Box<str>,
     /// The reply subjects of `+TERM`.
     replies: Vec<KeptReply>,
-}
-
-/// A letter that waits for its target's answer.
-#[derive(Debug)]
-struct Attempt {
-    seq: u64,
-    /// Ends the reply subject, so that only who has got the letter can answer it.
-    token: String,
-    /// When it is sent again, and the pause before that; 0 if it was not sent yet.
-    due: i64,
-    pause: i64,
-    is_refused: bool,
+    /// Ends the reply subject, so that only who has got the letter can answer it. It begins with the
+    /// message's sequence, and is empty until the letter is sent.
+    token: Box<str>,
+    /// How often it was refused or got no answer.
+    failures: u32,
+    /// Whether its message is pending. One that was given up without a letter is not.
+    is_pending: bool,
 }
 
 /// The dead letters of a consumer, since this server began to lead it.
@@ -72,9 +70,19 @@ pub struct DeadLetterCounts {
 pub struct DeadLetters {
     reasons: DeadLetterReasons,
     open: BTreeMap<u64, DeadLetter>,
-    /// The open letters without an attempt.
+    /// Each open letter is in one of these three. Those that were never sent go first.
     unsent: BTreeSet<u64>,
-    attempts: Vec<Attempt>,
+    /// Those that wait for an answer, and until when.
+    awaited: Vec<(u64, i64)>,
+    /// Those that wait for a round, after their number of failures. So one that is refused for good
+    /// holds up no other.
+    failed: BTreeSet<(u32, u64)>,
+    /// When the next round begins, the pause before it, and how many letters it has sent.
+    round: (i64, i64, usize),
+    /// How many pending messages have a letter that has failed.
+    set_aside: usize,
+    /// The error is not logged yet.
+    is_news: bool,
     /// The reply subjects of `+TERM` that can be answered now.
     answerable: Vec<KeptReply>,
     /// The reasons or the state have changed since the letters were compared with them.
@@ -85,23 +93,34 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
-    fn add(&mut self, seq: u64, reason: Reason, deliveries: u64, text: &str) {
+    fn add(&mut self, seq: u64, reason: Reason, deliveries: u64, text: &str, is_pending: bool) {
         let text = text[..text.floor_char_boundary(TEXT_MAX)].into();
-        self.open.insert(seq, DeadLetter { reason, deliveries, text, replies: Vec::new() });
+        let (replies, token, failures) = Default::default();
+        let letter = DeadLetter { reason, deliveries, text, replies, token, failures, is_pending };
+        self.close(seq);
+        self.open.insert(seq, letter);
         self.unsent.insert(seq);
     }
 
     /// Ends a message's letter, stored or not. Returns its reason, if it had one.
     pub(super) fn close(&mut self, seq: u64) -> Option<Reason> {
         let letter = self.open.remove(&seq)?;
-        if !self.unsent.remove(&seq) {
-            self.attempts.retain(|attempt| attempt.seq != seq);
+        if !self.unsent.remove(&seq) && !self.failed.remove(&(letter.failures, seq)) {
+            self.awaited.retain(|(other, _)| *other != seq);
         }
+        self.set_aside -= usize::from(letter.is_pending && letter.failures > 0);
         self.answerable.extend(letter.replies);
-        if self.open.is_empty() {
+        let has_failed =
+            |(seq, _): &(u64, i64)| self.open.get(seq).is_some_and(|it| it.failures > 0);
+        if self.failed.is_empty() && !self.awaited.iter().any(has_failed) {
             self.counts.error.clear();
         }
         Some(letter.reason)
+    }
+
+    /// How many pending messages take no place in `max_ack_pending`, or they would stop all others.
+    pub(super) fn set_aside(&self) -> usize {
+        self.set_aside.min(HELD_BACK_MAX)
     }
 
     /// Ends the letter of a message that the stream no longer has.
@@ -111,54 +130,87 @@ impl DeadLetters {
 
     /// Forgets the letters from `seq` on, whose messages are to be delivered again.
     pub(super) fn forget_from(&mut self, seq: u64) {
-        self.open.split_off(&seq);
-        self.unsent.split_off(&seq);
-        self.attempts.retain(|attempt| attempt.seq < seq);
-        self.counts.error.clear();
+        let answerable = self.answerable.len();
+        while let Some(last) = self.open.keys().next_back().copied().filter(|last| *last >= seq) {
+            self.close(last);
+        }
+        self.answerable.truncate(answerable);
     }
 
     /// When there is something to do.
     pub(super) fn next_due(&self) -> Option<i64> {
-        let has_room = !self.unsent.is_empty() && self.attempts.len() < WINDOW;
-        let due = match self.is_stale || has_room || !self.answerable.is_empty() {
-            true => Some(0),
-            false => self.attempts.iter().map(|attempt| attempt.due).min(),
-        };
-        due.map(|due| due.max(self.not_before))
+        let has_room = self.awaited.len() < WINDOW;
+        let is_due =
+            self.is_stale || !self.answerable.is_empty() || has_room && !self.unsent.is_empty();
+        let round = (has_room && !self.failed.is_empty()).then_some(self.round.0);
+        let times = self.awaited.iter().map(|(_, until)| *until).chain(round);
+        times.chain(is_due.then_some(0)).min().map(|due| due.max(self.not_before))
     }
 
-    /// The message of the next letter to send. Sets the time of the attempt after this one.
-    fn next(&mut self, now: i64, out: &mut dyn Outlet) -> Option<u64> {
-        if self.attempts.len() < WINDOW
-            && let Some(seq) = self.unsent.pop_first()
-        {
-            let token = out.unique();
-            self.attempts.push(Attempt { seq, token, due: now, pause: 0, is_refused: false });
-        }
-        let attempt = self.attempts.iter_mut().find(|attempt| attempt.due <= now)?;
-        if attempt.pause > 0 && !std::mem::take(&mut attempt.is_refused) {
-            self.counts.error = format!(
-                "no stream has confirmed the letter of message {}: one must take its subject \
-                 under {LETTER_PREFIX}>, acknowledge messages, and have a leader",
-                attempt.seq
+    /// Fails the letters whose answer is overdue.
+    fn expire(&mut self, now: i64, most: usize) {
+        while let Some((seq, _)) = self.awaited.iter().find(|(_, until)| *until <= now).copied() {
+            let error = format!(
+                "no stream has confirmed the letter of message {seq}: one must take its subject \
+                 under {LETTER_PREFIX}>, acknowledge messages, and have a leader"
             );
+            self.fail(seq, error, now, most);
         }
-        attempt.pause = (2 * attempt.pause).clamp(PAUSES.0, PAUSES.1);
-        attempt.due = now.saturating_add(attempt.pause);
-        Some(attempt.seq)
     }
 
-    fn refused(&mut self, seq: u64, why: &str) {
-        let attempt = self.attempts.iter_mut().find(|attempt| attempt.seq == seq);
-        attempt.into_iter().for_each(|attempt| attempt.is_refused = true);
+    /// The message of the next letter to send.
+    fn next(&mut self, now: i64, out: &mut dyn Outlet) -> Option<u64> {
+        if self.awaited.len() >= WINDOW {
+            return None;
+        }
+        let seq = self.unsent.pop_first().or_else(|| self.next_of_round(now))?;
+        if let Some(letter) = self.open.get_mut(&seq).filter(|letter| letter.token.is_empty()) {
+            letter.token = format!("{seq}-{}", out.unique()).into();
+        }
+        self.awaited.push((seq, now.saturating_add(PAUSES.0)));
+        Some(seq)
+    }
+
+    fn next_of_round(&mut self, now: i64) -> Option<u64> {
+        let (at, pause, sent) = &mut self.round;
+        let (_, seq) = (*at <= now).then(|| self.failed.pop_first())??;
+        *sent += 1;
+        if *sent >= WINDOW || self.failed.is_empty() {
+            *pause = (2 * *pause).clamp(PAUSES.0, PAUSES.1);
+            (*at, *sent) = (now.saturating_add(*pause), 0);
+        }
+        Some(seq)
+    }
+
+    /// Has a letter that awaits its answer wait for a round, which begins at `retry_at` if this is its
+    /// first failure. Beyond `most` such letters, it loses its text.
+    fn fail(&mut self, seq: u64, error: String, retry_at: i64, most: usize) {
+        self.is_news |= self.counts.error.is_empty();
+        self.counts.error = error;
+        let Some(at) = self.awaited.iter().position(|(other, _)| *other == seq) else { return };
+        self.awaited.swap_remove(at);
+        let Some(letter) = self.open.get_mut(&seq) else { return };
+        if letter.failures == 0 {
+            self.set_aside += usize::from(letter.is_pending);
+            let earlier = if self.failed.is_empty() { retry_at } else { self.round.0 };
+            self.round = (earlier.min(retry_at), PAUSES.0, 0);
+            if self.set_aside > most {
+                letter.text = Box::default();
+            }
+        }
+        letter.failures = letter.failures.saturating_add(1);
+        self.failed.insert((letter.failures, seq));
+    }
+
+    fn refused(&mut self, seq: u64, why: &str, now: i64, most: usize) {
         let why = &why[..why.floor_char_boundary(TEXT_MAX)];
-        self.counts.error = format!("the letter of message {seq} is not stored: {why}");
+        let error = format!("the letter of message {seq} is not stored: {why}");
+        self.fail(seq, error, now.saturating_add(PAUSES.0), most);
     }
 
     fn send(&self, message: &StoredMessage, out: &mut dyn Outlet) {
-        let attempt = self.attempts.iter().find(|attempt| attempt.seq == message.seq);
-        if let Some((attempt, letter)) = attempt.zip(self.open.get(&message.seq)) {
-            out.letter(message, letter, &attempt.token);
+        if let Some(letter) = self.open.get(&message.seq) {
+            out.letter(message, letter, &letter.token);
         }
     }
 }
@@ -189,7 +241,7 @@ impl Core {
         let Some(letters) = self.letters.as_mut().filter(|it| it.reasons.max_deliver) else {
             return false;
         };
-        letters.add(seq, Reason::MaxDeliver, deliveries, "");
+        letters.add(seq, Reason::MaxDeliver, deliveries, "", true);
         self.pending.hold(seq, Held::Exhausted);
         true
     }
@@ -220,9 +272,16 @@ impl Core {
         // what the client makes its letter hold.
         let has_place = held.is_some() || letters.open.len() < self.most_pending();
         let counted = self.deliveries(seq);
+        self.worker_finished(token, now);
         let Some(letters) = &mut self.letters else { return false };
         if had.is_none() {
-            letters.add(seq, Reason::Term, counted, if has_place { text } else { "" });
+            letters.add(
+                seq,
+                Reason::Term,
+                counted,
+                if has_place { text } else { "" },
+                held.is_some(),
+            );
             self.pending.hold(seq, Held::Terminated);
         }
         if has_place
@@ -248,6 +307,8 @@ impl Core {
             }
             self.review_letters();
         }
+        let most = self.most_pending();
+        self.letters.iter_mut().for_each(|letters| letters.expire(now, most));
         while !out.is_full()
             && let Some(letters) = &mut self.letters
             && let Some(seq) = letters.next(now, out)
@@ -266,7 +327,7 @@ impl Core {
                 }
                 Err(error) => {
                     out.event(Event::Unreadable { error: &error });
-                    letters.refused(seq, &error.to_string());
+                    letters.refused(seq, &error.to_string(), now, most);
                 }
             }
         }
@@ -297,7 +358,7 @@ impl Core {
         for (seq, deliveries) in exhausted {
             crate::base::long_step::count(1);
             if !letters.open.contains_key(&seq) {
-                letters.add(seq, Reason::MaxDeliver, deliveries, "");
+                letters.add(seq, Reason::MaxDeliver, deliveries, "", false);
             }
         }
     }
@@ -329,17 +390,32 @@ impl Core {
 
     /// Handles the target's answer to the letter with this token.
     pub fn letter_answered(&mut self, token: &[u8], answer: Result<(), &str>, now: i64) {
+        let most = self.most_pending();
         let Some(letters) = &mut self.letters else { return };
-        let attempt = letters.attempts.iter().find(|attempt| attempt.token.as_bytes() == token);
-        let Some(seq) = attempt.map(|attempt| attempt.seq) else { return };
+        let Some(seq) = token.split(|byte| *byte == b'-').next().and_then(parse_u64) else {
+            return;
+        };
+        let Some(letter) = letters.open.get(&seq).filter(|it| it.token.as_bytes() == token) else {
+            return;
+        };
         if let Err(why) = answer {
-            return letters.refused(seq, why);
+            return letters.refused(seq, why, now, most);
+        }
+        if letter.failures > 0 {
+            // The target is back, or has room again.
+            letters.round = (now, 0, 0);
         }
         letters.close(seq);
         letters.counts.stored += 1;
-        letters.counts.error.clear();
         self.settle(seq);
         self.last_ack = Some(now);
+    }
+
+    /// Why letters are not stored, once after they begin to fail.
+    pub fn take_letter_error(&mut self) -> Option<String> {
+        let letters = self.letters.as_mut()?;
+        let is_news = std::mem::take(&mut letters.is_news) && !letters.counts.error.is_empty();
+        is_news.then(|| letters.counts.error.clone())
     }
 
     /// The reply subjects of `+TERM` that can be answered once the state is kept.

@@ -133,7 +133,7 @@ pub enum Event<'a> {
     Terminated { seq: u64, consumer_seq: u64, deliveries: u64, reason: &'a str },
     /// A message reached `max_deliver`.
     MaxDeliveries { seq: u64, deliveries: u64 },
-    /// So many messages are deferred that the consumer reads no more.
+    /// As many messages are deferred as `max_ack_pending` allows to be out.
     DeferredLimit { deferred: usize },
     /// A client was pinned.
     Pinned { group: &'a str, id: &'a str },
@@ -437,6 +437,13 @@ impl Core {
             let idle = self.idle();
             self.requests.end_no_wait(now, &idle, out);
         }
+        // Such a client acks when its pull has ended, and the deferred messages may wait for that.
+        if self.pending.deferred() > 0
+            && !self.requests.is_empty()
+            && matches!(rest, StopReason::CaughtUp | StopReason::AckPending)
+        {
+            self.requests.end_begun(out);
+        }
         self.rest = match rest {
             // No waiting request can take the next message.
             StopReason::CaughtUp if self.push.is_none() && self.requests.is_empty() => {
@@ -466,7 +473,8 @@ impl Core {
         }
         let most = usize::try_from(self.config.max_ack_pending).unwrap_or(usize::MAX);
         let acks = self.config.ack_policy != AckPolicy::None;
-        if acks && most > 0 && self.pending.delivered() >= most {
+        let aside = self.letters.as_ref().map_or(0, |letters| letters.set_aside());
+        if acks && most > 0 && self.pending.delivered().saturating_sub(aside) >= most {
             return Some(StopReason::AckPending);
         }
         if self.is_crowded && self.pending.delivered() >= FREE_PENDING {
@@ -476,7 +484,7 @@ impl Core {
             return Some(StopReason::AckPending);
         }
         if self.pending.deferred() > 0 {
-            match self.next_deferred(source, out) {
+            match self.next_deferred(source, now, out) {
                 Ok(true) => return self.send(source, reply, 1, now, out),
                 Ok(false) => {}
                 Err(rest) => return Some(rest),
@@ -599,7 +607,7 @@ impl Core {
         }
         let size = reply.len() + headers.len() + payload.len();
         let (seq, time_ns) = (message.seq, message.time_ns);
-        self.sent(seq, deliveries, now);
+        self.sent((seq, time_ns), deliveries, now);
         self.pushed(size + self.config.deliver_subject.len(), now, out);
         if let Some(pace) = &mut self.pace {
             pace.sent(time_ns, now);
@@ -607,8 +615,8 @@ impl Core {
         None
     }
 
-    /// Notes that message `seq` was delivered.
-    fn sent(&mut self, seq: u64, deliveries: u64, now: i64) {
+    /// Notes that the message with this sequence and time was delivered.
+    fn sent(&mut self, (seq, time_ns): (u64, i64), deliveries: u64, now: i64) {
         self.changed = true;
         self.delivered.consumer_seq = self.delivered.consumer_seq.saturating_add(1);
         let consumer_seq = self.delivered.consumer_seq;
@@ -620,11 +628,12 @@ impl Core {
             self.redelivered.insert(seq, deliveries - 1);
             if let Some(entry) = self.pending.get_mut(seq) {
                 (entry.time, entry.queued) = (now, false);
+                entry.set_stored_at(time_ns as u64);
             }
             self.watch_acks(seq, now);
             return;
         }
-        if self.pending.deferred() > 0 && self.sent_deferred(seq, now) {
+        if self.pending.deferred() > 0 && self.sent_deferred(seq, time_ns, now) {
             return;
         }
         self.advance(seq);
@@ -632,7 +641,9 @@ impl Core {
             self.floor = self.delivered;
             self.is_done(seq);
         } else {
-            self.pending.push(Entry::new(seq, consumer_seq, now));
+            let mut entry = Entry::new(seq, consumer_seq, now);
+            entry.set_stored_at(time_ns as u64);
+            self.pending.push(entry);
             self.watch_acks(seq, now);
         }
     }
@@ -701,6 +712,7 @@ impl Core {
             self.push.as_ref().and_then(|push| push.next_heartbeat()),
             self.pace.as_ref().and_then(|pace| pace.waits_until()),
             self.letters.as_ref().and_then(|letters| letters.next_due()),
+            self.keys.as_ref().and_then(|keys| keys.next_due()),
             self.next_life_check(),
             resumes,
         ]
@@ -713,6 +725,9 @@ impl Core {
     pub fn tick(&mut self, now: i64, out: &mut dyn Outlet) {
         self.pace.iter_mut().for_each(|pace| pace.tick(now));
         self.expire(now, out);
+        if self.keys.is_some() {
+            self.tick_keys(now);
+        }
         self.unpin_expired(now, out);
         self.send_heartbeat(now, out);
         // The first test keeps a push consumer from allocating its requests.

@@ -51,19 +51,36 @@ pub struct Entry {
     pub held: Held,
     /// Its key's index, with limits per key.
     pub key: u32,
+    /// A digest of the message's time, which its acks repeat; 0 if it is not known yet.
+    time_digest: u32,
     done: bool,
 }
 
 impl Entry {
     /// A message that was delivered now.
     pub fn new(seq: u64, consumer_seq: u64, time: i64) -> Self {
-        Self { seq, consumer_seq, time, queued: false, held: Held::No, key: NO_KEY, done: false }
+        let (queued, held, done) = (false, Held::No, false);
+        Self { seq, consumer_seq, time, queued, held, key: NO_KEY, time_digest: 0, done }
+    }
+
+    /// Notes when the message was stored.
+    pub(super) fn set_stored_at(&mut self, time_ns: u64) {
+        self.time_digest = digest(time_ns);
+    }
+
+    /// Whether the message was stored at this time, if that is known.
+    pub(super) fn was_stored_at(&self, time_ns: u64) -> Option<bool> {
+        (self.time_digest != 0).then(|| self.time_digest == digest(time_ns))
     }
 
     /// Whether its ack wait runs.
     pub fn awaits_ack(&self) -> bool {
         !self.queued && self.held == Held::No
     }
+}
+
+fn digest(time_ns: u64) -> u32 {
+    ((time_ns ^ time_ns >> 32) as u32).max(1)
 }
 
 /// Pending messages in stream order. Most are acknowledged near the front, where the sequence gives

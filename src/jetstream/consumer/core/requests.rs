@@ -197,6 +197,11 @@ impl Request {
         self.no_wait && (self.expires.is_none() || self.delivered > 0)
     }
 
+    /// Whether its client may keep its messages until it expires.
+    fn has_begun(&self) -> bool {
+        self.delivered > 0 && self.expires.is_some()
+    }
+
     fn priority(&self) -> i64 {
         self.group.as_ref().map_or(i64::MAX, |group| group.priority)
     }
@@ -217,6 +222,8 @@ pub struct Requests {
     due: Option<i64>,
     /// False if no request has `no_wait`.
     has_no_wait: bool,
+    /// False if no request [`Request::has_begun`].
+    has_begun: bool,
     /// The `no_wait` requests are to end at the next sweep.
     is_ending: bool,
     /// A long queue is not swept before this time.
@@ -229,6 +236,7 @@ impl Vacant for Requests {
         wanted: 0,
         due: None,
         has_no_wait: false,
+        has_begun: false,
         is_ending: false,
         paused_until: None,
     };
@@ -260,6 +268,7 @@ impl Requests {
         self.wanted = self.queue.iter().map(Request::wanted).sum();
         self.due = self.queue.iter().filter_map(Request::next_due).min();
         self.has_no_wait = self.queue.iter().any(Request::ends_when_drained);
+        self.has_begun = self.queue.iter().any(Request::has_begun);
     }
 
     /// The total number of messages that the requests still want.
@@ -278,6 +287,7 @@ impl Requests {
         self.wanted += request.wanted();
         self.due = self.due.into_iter().chain(request.next_due()).min();
         self.has_no_wait |= request.ends_when_drained();
+        self.has_begun |= request.has_begun();
         self.queue.insert(at, request);
     }
 
@@ -364,6 +374,19 @@ impl Requests {
         match self.may_sweep(now) {
             true => self.sweep(now, true, idle, out),
             false => (self.due, self.is_ending) = (Some(now), true),
+        }
+    }
+
+    /// Ends the requests that have got a part of their batch, as if they had expired.
+    pub fn end_begun(&mut self, out: &mut dyn Outlet) {
+        if self.has_begun {
+            crate::base::long_step::count(self.queue.len() / 4);
+            self.retain(|request| {
+                if request.has_begun() {
+                    request.status("408 Request Timeout").send(&request.reply, out);
+                }
+                !request.has_begun()
+            });
         }
     }
 

@@ -369,7 +369,7 @@ impl Replica {
             self.unlisten(&consumer);
             return consumer.stop_delivering();
         }
-        consumer.log_unusable_extensions();
+        consumer.log_extensions(None);
         let config = consumer.config();
         if self.group().is_some() || !config.durable_name.is_empty() {
             consumer.ctx.hub.log.info(format_args!(

@@ -50,6 +50,7 @@ pub fn plan(
     metadata::set_consumer_level(&mut config);
     let mut config = check(config, setting)?;
     ConsumerExtensions::check(&config, old.map(|old| &**old))?;
+    ConsumerExtensions::check_effect(&config, old.map(|old| &**old), setting.stream)?;
     let Some(old) = old else {
         if action == ConsumerAction::Update {
             return Err(errors::CONSUMER_DOES_NOT_EXIST);

@@ -1,10 +1,10 @@
 //! The extensions of consumers.
 
 use super::key_limits::KeyLimits;
-use super::{Extensions, unknown};
+use super::{Extensions, PREFIX, named, unknown};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata::Metadata;
-use crate::model::{AckPolicy, ConsumerConfig};
+use crate::model::{AckPolicy, ConsumerConfig, StreamConfig};
 
 const DEAD_LETTER: &str = "dead_letter";
 const PER_SUBJECT: &str = "max_ack_pending_per_subject";
@@ -46,6 +46,41 @@ impl DeadLetterReasons {
     /// Whether there is any.
     pub fn any(self) -> bool {
         self.max_deliver || self.term
+    }
+}
+
+impl ConsumerExtensions {
+    /// Refuses a key that could never have an effect, unless it was so in `old`: an application may
+    /// declare its consumer at each start.
+    pub(crate) fn check_effect(
+        new: &ConsumerConfig,
+        old: Option<&ConsumerConfig>,
+        stream: &StreamConfig,
+    ) -> Result<(), ApiError> {
+        let known = old.map(|old| Self::idle_keys(old, stream)).unwrap_or_default();
+        let mut idle = Self::idle_keys(new, stream).into_iter();
+        let first = idle.find(|(key, _)| !known.iter().any(|(other, _)| other == key));
+        first.map_or(Ok(()), |(key, error)| Err(named(&format!("{PREFIX}{key}"), error)))
+    }
+
+    fn idle_keys(config: &ConsumerConfig, stream: &StreamConfig) -> Vec<(&'static str, ApiError)> {
+        let Self { dead_letter, key_limits } = Self::of(config);
+        let mut idle = Vec::new();
+        if dead_letter.max_deliver && !dead_letter.term && config.max_deliver <= 0 {
+            let text = "no message uses up its deliveries without max_deliver; set that, too";
+            idle.push((DEAD_LETTER, errors::consumer_create(text)));
+        }
+        // Other streams can have any subject.
+        let has_own_subjects = stream.mirror.is_none()
+            && stream.sources.is_empty()
+            && stream.subject_transform.is_none();
+        if let Some(filter) =
+            key_limits.filter_beside(&stream.subjects).filter(|_| has_own_subjects)
+        {
+            let text = format!("the filter {filter:?} matches none of the stream's subjects");
+            idle.push((PER_SUBJECT, errors::consumer_per_subject_invalid(text)));
+        }
+        idle
     }
 }
 

@@ -42,6 +42,14 @@ impl KeyLimits {
         self.0.is_empty()
     }
 
+    /// A filter that matches none of these subjects.
+    pub(super) fn filter_beside(&self, subjects: &[String]) -> Option<&str> {
+        let matches = |filter: &str| {
+            subjects.iter().any(|own| subject::collide(own.as_bytes(), filter.as_bytes()))
+        };
+        self.0.iter().map(|limit| &*limit.filter).find(|filter| *filter != ">" && !matches(filter))
+    }
+
     /// The limit that applies to a subject, and its position among all.
     pub fn find(&self, subject: &[u8]) -> Option<(usize, &KeyLimit)> {
         let applies =

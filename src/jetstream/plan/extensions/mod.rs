@@ -52,6 +52,13 @@ pub trait Extensions: Default {
         read(config, |_, _| {})
     }
 
+    /// The names of those that `old` turns on, and `new` does not.
+    fn ended(old: &Self::Config, new: &Self::Config) -> Vec<&'static str> {
+        let (mut names, kept) = (Self::of(old).names(), Self::of(new).names());
+        names.retain(|name| !kept.contains(name));
+        names
+    }
+
     /// Checks a client's configuration. A key that was unusable in `old` may stay as it is.
     ///
     /// # Errors

@@ -1,10 +1,6 @@
-//! Keeps a client or a leaf node from using a reply subject to have the server publish where its
-//! user may not.
-//!
-//! Only the connection's own server knows the user, so it decides before the message leaves.
-//! docs/security.md, "Reply subjects", has the rules.
+//! The guard for reply subjects: the server responds only where its user has rights.
 
-use super::Context;
+use super::{Guarded, Rule};
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::broker::acknowledger::split_repeat;
@@ -26,10 +22,12 @@ const OF_SERVERS: [&[u8]; 4] = [b"$JS.FC.", b"$JSC.", b"$NRG.", b"$SYS._INBOX"];
 const FAST_BATCH: &[u8] = b".$FI";
 /// Most service imports to follow for one message.
 const IMPORTS_MAX: usize = 64;
+/// Most subscribers of a reply subject among which to look for another connection of the user.
+const CLIENTS_MAX: usize = 8;
 
 /// What to do about the reply subject of a message, the mildest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// Deliver the message as it is.
     Keep,
     /// Deliver the message without it, so that a publisher that ignores acks loses nothing.
@@ -53,6 +51,8 @@ struct Subscribers<'a> {
     has_caller: bool,
     has_servers: bool,
     services: SmallVec<[Arc<Endpoint>; 2]>,
+    /// The first few of the other clients.
+    clients: SmallVec<[Arc<Endpoint>; CLIENTS_MAX]>,
 }
 
 impl Collect for Subscribers<'_> {
@@ -62,8 +62,12 @@ impl Collect for Subscribers<'_> {
                 self.has_caller = true;
             } else if sub.kind().is_server() {
                 self.has_servers = true;
-            } else {
-                self.services.extend(sub.endpoint().upgrade().filter(|to| to.service().is_some()));
+            } else if let Some(to) = sub.endpoint().upgrade() {
+                match to.service() {
+                    Some(_) => self.services.push(to),
+                    None if self.clients.len() < CLIENTS_MAX => self.clients.push(to),
+                    None => {}
+                }
             }
         }
     }
@@ -73,16 +77,9 @@ impl Collect for Subscribers<'_> {
     }
 }
 
-/// A connection that sends messages with reply subjects.
-pub(super) struct Requester<'a> {
-    pub ctx: &'a Context,
-    pub account: &'a Account,
-    pub endpoint: &'a Arc<Endpoint>,
-}
-
-impl Requester<'_> {
+impl Guarded<'_> {
     /// Whether the server may publish to `reply` for this user.
-    pub(super) fn may_get_response(&self, user: &Checker, reply: &[u8]) -> bool {
+    pub(crate) fn may_get_response(&self, user: &Checker, reply: &[u8]) -> bool {
         // Nearly all requests end here.
         if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
             return true;
@@ -94,26 +91,45 @@ impl Requester<'_> {
         let is_mqtt_inbox =
             |to: &[u8]| self.endpoint.kind.is_server() && to.starts_with(b"$MQTT.JSA.");
         let allows = |to: &[u8]| {
-            (user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(user, to))
-                && (!user.denies_publish_by_mqtt(to) || is_mqtt_inbox(to))
+            (user.can_publish(to) || self.is_inbox(user, to))
+                && (!user.denies_publish_as_copy(to) || is_mqtt_inbox(to))
         };
         // Mappings apply to API responses, but not to acks and deliveries.
         let mapped = destinations(self.account, reply).unwrap_or_default();
         allows(reply) && mapped.iter().all(|to| allows(to))
     }
 
-    /// Whether the user's permissions list `reply` or this connection subscribes to it, and no
-    /// stream or API responds there.
+    /// Whether `reply` is an inbox of the user. Most users may not publish to their own, so it is
+    /// enough that they listen there, and that no stream or API does.
     fn is_inbox(&self, user: &Checker, reply: &[u8]) -> bool {
+        if !user.can_receive(reply) {
+            return false;
+        }
+        if !reply.starts_with(b"_") && user.denies_publish(reply) {
+            return self.is_private_inbox(user, reply);
+        }
         let found = self.subscribers(self.account, reply);
         // A leaf node's subscriptions may be on their way, or at another server of the cluster.
-        (user.lists_subscriptions() || found.has_caller || self.endpoint.kind.is_server())
-            && self.responder(self.account, reply, &found, &mut 0) == Responder::Clients
+        let listens = user.lists_subscriptions()
+            || found.has_caller
+            || self.endpoint.kind.is_server()
+            || found.clients.iter().any(|client| client.has_permissions(user));
+        listens && self.responder(self.account, reply, &found, &mut 0) == Responder::Clients
+    }
+
+    /// Whether `to` is an inbox of the user although a `deny` names it, as one does that keeps users
+    /// from forging each other's answers. A subject that the user may only read looks the same, but
+    /// others listen there.
+    pub(super) fn is_private_inbox(&self, user: &Checker, to: &[u8]) -> bool {
+        user.has_private_inbox()
+            && user.can_receive(to)
+            && !self.account.has_other_listeners(to, self.endpoint)
+            && !self.is_served(to)
     }
 
     /// Checks a message to `to` whose reply subject the user has no rights to.
     #[cold]
-    pub(super) fn check_foreign_reply(
+    pub(crate) fn check_foreign_reply(
         &self,
         user: &Checker,
         to: &[u8],
@@ -123,15 +139,23 @@ impl Requester<'_> {
         let found = self.subscribers(self.account, to);
         let is_barred =
             || !reply.starts_with(b"_") && user.denies_publish(reply) || self.is_served(reply);
-        match self.responder(self.account, to, &found, &mut 0) {
+        let verdict = match self.responder(self.account, to, &found, &mut 0) {
             // By answering its own request, the user could publish there.
             Responder::Clients if user.may_respond_to(to) && is_barred() => Reply::Remove,
             Responder::Clients => Reply::Keep,
-            Responder::Api => Reply::Refuse,
             Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,
-            // `allow_responses` permits the ack, and counts it as one response.
-            Responder::Stream if self.endpoint.reply_allowed(reply, now) => Reply::Keep,
+            // A service passes a request on. `allow_responses` counts that as its response.
+            _ if self.endpoint.reply_allowed(reply, now) => Reply::Keep,
+            Responder::Api => Reply::Refuse,
+            // A publisher that waits for the ack in vain would store its message again.
+            Responder::Stream if self.account.sublist.has_interest_of(reply, self.endpoint) => {
+                Reply::Refuse
+            }
             Responder::Stream => Reply::Remove,
+        };
+        match verdict {
+            Reply::Keep => Reply::Keep,
+            _ => self.enforce(Rule::Reply, reply).map_or(Reply::Keep, |_| verdict),
         }
     }
 
@@ -151,8 +175,9 @@ impl Requester<'_> {
     }
 
     fn subscribers(&self, account: &Account, to: &[u8]) -> Subscribers<'_> {
-        let (caller, services) = (self.endpoint, SmallVec::new());
-        let mut found = Subscribers { caller, has_caller: false, has_servers: false, services };
+        let (caller, services, clients) = (self.endpoint, SmallVec::new(), SmallVec::new());
+        let mut found =
+            Subscribers { caller, has_caller: false, has_servers: false, services, clients };
         account.sublist.collect(to, &mut found);
         found
     }
@@ -202,18 +227,18 @@ impl Requester<'_> {
 }
 
 /// The subjects that the account's mappings may turn `to` into; `None` if none applies.
-pub(super) fn destinations(account: &Account, to: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(crate) fn destinations(account: &Account, to: &[u8]) -> Option<Vec<Vec<u8>>> {
     account.mappings()?.destinations(to)
 }
 
 /// The message without its reply subject.
-pub(super) fn without_reply<'a>(p: &Publication<'a>) -> Publication<'a> {
+pub(crate) fn without_reply<'a>(p: &Publication<'a>) -> Publication<'a> {
     Publication { reply: b"", canonical: false, ..*p }
 }
 
 /// Whether only servers may use this reply subject.
 #[inline]
-pub(super) fn is_reserved(reply: &[u8]) -> bool {
+pub(crate) fn is_reserved(reply: &[u8]) -> bool {
     const ACK: &[u8] = b"$JS.ACK.";
     matches!(reply.first(), Some(b'_' | b'$'))
         && (reply.starts_with(b"_R_.")

@@ -1,11 +1,22 @@
-//! Extends the permissions of a leaf connection to the subjects under which MQTT passes messages on.
+//! Extends the permissions of a leaf connection to the subjects under which MQTT and dead letters pass
+//! messages on.
 
 use crate::auth::users::{Permissions, SubjectPermission};
 use crate::wire::mqtt::topic::copies_of;
-use crate::wire::subject::{collide, strict_subset_match};
+use crate::wire::subject::{LETTERS, collide, strict_subset_match};
 
 /// Records and deliveries of any topic. Another server gets a delivery by its deliver subject.
 const OF_ANY_TOPIC: [&str; 4] = ["$MQTT.qos2.in.>", "$MQTT.JSA.>", "$MQTT.sess.>", "$MQTT.sub.>"];
+
+/// Denies the dead letters of denied subjects, in both directions.
+pub(super) fn extend_for_letters(permissions: &mut Permissions) {
+    let Permissions { publish, subscribe, .. } = permissions;
+    for side in publish.iter_mut().chain(subscribe.as_mut()) {
+        let letters = side.deny.iter().map(|denied| LETTERS.replace('>', denied.trim()));
+        let letters: Vec<_> = letters.collect();
+        side.deny.extend(letters);
+    }
+}
 
 /// Allows and denies MQTT's copies as their topics. Servers that may manage MQTT's streams on the
 /// other side get all of `$MQTT.`, which they could read and change through the API anyway. A hub

@@ -1,0 +1,153 @@
+//! Keeps a client or a leaf node from having the server do what its own permissions forbid.
+//!
+//! Only the connection's own server knows the user, so it decides before a message leaves. It cannot
+//! always tell use from abuse. So each refusal names its rule, and `permission_guards: warn` turns all
+//! into warnings. docs/security.md has the rules.
+
+mod replies;
+mod targets;
+
+pub(super) use replies::{Reply, destinations, is_reserved, without_reply};
+pub(super) use targets::Sent;
+
+use super::Context;
+use crate::base::json;
+use crate::base::text::quote;
+use crate::broker::endpoint::flag;
+use crate::broker::{Account, Batch, Endpoint, Subscription};
+use crate::wire::line::{Arg, Link, Sizes, client_message};
+use crate::wire::subject;
+use serde::Serialize;
+use std::sync::Arc;
+
+/// A refusal quotes this many bytes of its subject.
+const QUOTED_MAX: usize = 256;
+
+/// A connection whose messages are checked.
+pub(super) struct Guarded<'a> {
+    pub ctx: &'a Context,
+    pub account: &'a Account,
+    pub endpoint: &'a Arc<Endpoint>,
+}
+
+/// What a message must not have the server do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// Respond where the user has no rights.
+    Reply,
+    /// Deliver or republish to a subject that the user is denied.
+    Target,
+    /// Remove the messages of subjects that the user may not publish to.
+    Rollup,
+    /// Acknowledge a delivery that a leaf node has not got.
+    Ack,
+}
+
+/// A rule that a message breaks, and the subject by which it does.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub rule: Rule,
+    pub subject: Vec<u8>,
+}
+
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let subject = quote(&self.subject[..self.subject.len().min(QUOTED_MAX)]);
+        let (name, before, after) = match self.rule {
+            Rule::Reply => (
+                "reply subjects",
+                "the user has no permission for",
+                "and it is no inbox of its own: allow publishing there, or use an inbox that begins with _",
+            ),
+            Rule::Target => (
+                "targets",
+                "the user is denied publishing to",
+                "so JetStream does not do that for it: let a user who may publish there make the request",
+            ),
+            Rule::Rollup => (
+                "rollups",
+                "the user may not publish to all of",
+                "so it may not roll up the whole stream: use Nats-Rollup: sub",
+            ),
+            Rule::Ack => (
+                "acks",
+                "the time of its message is missing in",
+                "which a leaf node must name: send the ack to the delivery's reply subject",
+            ),
+        };
+        write!(f, "permission guard for {name}: {before} {subject}, {after}")
+    }
+}
+
+/// The error of JetStream's API, which its clients also expect in place of a stream's ack.
+#[derive(Serialize)]
+struct Answer {
+    error: AnswerError,
+}
+
+#[derive(Serialize)]
+struct AnswerError {
+    code: u16,
+    err_code: u16,
+    description: String,
+}
+
+impl Refusal {
+    /// The headers and the body that tell the sender of a request to `to`.
+    fn answer(&self, to: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        const BAD_REQUEST: u16 = 10003;
+        // Clients take any body in answer to these for a stored message.
+        let has = |part: &[u8]| memchr::memmem::find(to, part).is_some();
+        if has(b".CONSUMER.MSG.NEXT.") || has(b".DIRECT.GET.") || to.starts_with(b"$JS.ACK.") {
+            return (format!("NATS/1.0 403 {self}\r\n\r\n").into_bytes(), Vec::new());
+        }
+        let error = AnswerError { code: 403, err_code: BAD_REQUEST, description: self.to_string() };
+        (Vec::new(), json::compact(&Answer { error }))
+    }
+}
+
+impl Guarded<'_> {
+    /// The refusal of a message that breaks `rule`, unless guards only warn.
+    #[cold]
+    pub(super) fn enforce(&self, rule: Rule, subject: &[u8]) -> Option<Refusal> {
+        let refusal = Refusal { rule, subject: subject.to_vec() };
+        if !self.ctx.settings.load().options.guards_only_warn {
+            return Some(refusal);
+        }
+        if self.ctx.first_in_a_while(&format!("{rule:?} in {}", self.account.name))
+            && self.account.may_log(&self.ctx.hub)
+        {
+            let label = self.endpoint.label();
+            self.ctx.hub.log.warn(format_args!("{label} - A message passed despite the {refusal}"));
+        }
+        None
+    }
+
+    /// Answers a refused request to `to`. Only this connection gets the answer, since others may listen
+    /// on `reply`.
+    #[cold]
+    pub(super) fn explain(&self, refusal: &Refusal, to: &[u8], reply: &[u8], batch: &mut Batch) {
+        let Ok(address) = Arg::new(reply) else { return };
+        let is_own =
+            |sub: &Arc<Subscription>| sub.endpoint().as_ptr() == Arc::as_ptr(self.endpoint);
+        let at_home = subject::split_return_path(reply).map_or(reply, |(_, reply)| reply);
+        let Some(sub) = self.account.sublist.find(at_home, is_own) else { return };
+        let (headers, body) = refusal.answer(to);
+        if !headers.is_empty() && self.endpoint.flags() & flag::HEADERS == 0 {
+            return;
+        }
+        let total = headers.len() + body.len();
+        let sizes = Sizes { headers: Some(headers.len()).filter(|len| *len > 0), total };
+        let mut line = Vec::new();
+        if self.endpoint.kind.is_server() {
+            let line_max = self.ctx.hub.peer_line_max();
+            let link = Link { is_leaf: true, origin: None, account: None, line_max };
+            if link.message(&mut line, address, None, std::iter::empty(), sizes).is_err() {
+                return;
+            }
+        } else {
+            client_message(&mut line, address, sub.sid_arg(), None, sizes);
+        }
+        batch.control(self.endpoint, &[&line, &headers, &body, &b"\r\n"[..]].concat());
+    }
+}

@@ -1,0 +1,366 @@
+//! The guards for what a message tells JetStream to do: publish where its user is denied that, or
+//! remove the messages of other subjects.
+//!
+//! `allow` lists do not count for targets: they seldom name the subjects that consumers deliver to.
+
+use super::replies::{APIS, destinations};
+use super::{Guarded, Refusal, Rule};
+use crate::auth::permissions::Checker;
+use crate::base::limits::{MAX_CONFIG_SUBJECT, RESPONDER_SEARCH_MAX};
+use crate::base::long_step;
+use crate::base::sorted::SortedMap;
+use crate::broker::{Account, Assets};
+use crate::config::accounts::{ImportKind, ImportedSubjects};
+use crate::model::{RePublish, StreamConfig, StreamSource, SubjectTransformConfig};
+use crate::wire::json::Decoder;
+use crate::wire::mqtt::topic::copies_of;
+use crate::wire::parser::parse_size;
+use crate::wire::transform::Transform;
+use crate::wire::{headers, subject};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// Prefixes of the deliver subjects that the servers behind a leaf node choose.
+const OF_SERVERS: [&[u8]; 4] = [b"$JS.M.", b"$JS.S.", b"$MQTT.sub.", b"$MQTT.deliver."];
+/// Decoding a request of this many bytes is a long step.
+const LONG_REQUEST: usize = 64 << 10;
+/// A stream whose origins have more subjects counts as having any.
+const COPIED_SUBJECTS_MAX: usize = 256;
+
+/// A message that a user has sent.
+pub(crate) struct Sent<'a> {
+    /// Its subject after mappings.
+    pub to: &'a [u8],
+    pub header_size: &'a [u8],
+    /// The headers and the body.
+    pub payload: &'a [u8],
+    /// False if it is known that no service import takes it.
+    pub may_be_relayed: bool,
+}
+
+impl Guarded<'_> {
+    /// Why the user may not have JetStream do what the message says.
+    #[inline(always)]
+    pub(crate) fn check_orders(&self, user: &Checker, sent: &Sent<'_>) -> Option<Refusal> {
+        let may_roll_up = !sent.header_size.is_empty() && user.restricts_publishing();
+        (may_roll_up || user.has_denials()).then(|| self.read_orders(user, sent))?
+    }
+
+    #[inline(never)]
+    fn read_orders(&self, user: &Checker, sent: &Sent<'_>) -> Option<Refusal> {
+        let header_len = parse_size(sent.header_size).unwrap_or(0);
+        let (block, body) = sent.payload.split_at_checked(header_len)?;
+        if let Some(pattern) = self.denied_by_rollup(user, sent.to, block) {
+            return self.enforce(Rule::Rollup, &pattern);
+        }
+        let target = user.has_denials().then(|| self.denied_target(user, sent, block, body))??;
+        self.enforce(Rule::Target, &target)
+    }
+
+    /// Subjects that a rollup of all would empty, and that the user may not all publish to.
+    fn denied_by_rollup(&self, user: &Checker, to: &[u8], block: &[u8]) -> Option<Vec<u8>> {
+        headers::value(block, b"Nats-Rollup").filter(|what| what.eq_ignore_ascii_case(b"all"))?;
+        let is_closed = |pattern: &Vec<u8>| !user.can_publish_all(pattern);
+        match self.account.assets().and_then(|assets| assets.stream_at(to)) {
+            // A leaf node also delivers stored rollups to consumers and mirrors, on no stream's subject.
+            Some(stream) => stream.subjects.iter().map(|it| it.as_bytes().to_vec()).find(is_closed),
+            // The subjects of a bucket in another domain, or of one that this server does not know.
+            None => {
+                let tokens: Vec<_> = subject::tokens(to).take(5).collect();
+                let end = match tokens[..] {
+                    [b"$KV" | b"$O", ..] => 2,
+                    [b"$JS", _, b"API", b"$KV" | b"$OBJ", _] => 5,
+                    _ => return None,
+                };
+                Some([&tokens.get(..end)?.join(&b'.'), &b".>"[..]].concat()).filter(is_closed)
+            }
+        }
+    }
+
+    /// A subject that the user is denied, and that the message tells JetStream to use.
+    fn denied_target(
+        &self,
+        user: &Checker,
+        sent: &Sent<'_>,
+        block: &[u8],
+        body: &[u8],
+    ) -> Option<Vec<u8>> {
+        let denied = self
+            .denied_by_schedule(user, sent.to, block)
+            .or_else(|| self.denied_by_request(user, self.account, sent.to, body));
+        if denied.is_some() || !sent.may_be_relayed {
+            return denied;
+        }
+        let (mut left, mut followed) = (self.account.relayed_to(sent.to), Vec::new());
+        while let Some((exporter, target)) = left.pop() {
+            for to in destinations(&exporter, &target).unwrap_or_else(|| vec![target]) {
+                long_step::count(1);
+                let step = (exporter.id, to.clone());
+                if followed.contains(&step) {
+                    continue;
+                } else if followed.len().max(left.len()) >= RESPONDER_SEARCH_MAX {
+                    return Some(sent.to.to_vec());
+                }
+                followed.push(step);
+                if let Some(denied) = self.denied_by_request(user, &exporter, &to, body) {
+                    return Some(denied);
+                }
+                left.extend(exporter.relayed_to(&to));
+            }
+        }
+        None
+    }
+
+    fn denied_by_schedule(&self, user: &Checker, to: &[u8], block: &[u8]) -> Option<Vec<u8>> {
+        if block.is_empty() {
+            return None;
+        }
+        // An import may cut a line at a bare line end.
+        let named = |key| headers::value(block, key)?.split(u8::is_ascii_whitespace).next();
+        let target = named(b"Nats-Schedule-Target")?;
+        let is_leaf = self.endpoint.kind.is_server();
+        if user.denies_publish(target) || user.denies_publish_as_copy(target) {
+            // A leaf node also delivers stored schedules to consumers and mirrors.
+            return (!is_leaf || self.is_stored(to)).then(|| target.to_vec());
+        }
+        let is_hidden = |subject| user.denies_delivery(subject, None);
+        let source = named(b"Nats-Schedule-Source")?;
+        (!is_leaf && is_hidden(source) && !is_hidden(target)).then(|| target.to_vec())
+    }
+
+    /// Checks a request to the API of `owner`.
+    fn denied_by_request(
+        &self,
+        user: &Checker,
+        owner: &Account,
+        to: &[u8],
+        body: &[u8],
+    ) -> Option<Vec<u8>> {
+        if !subject::is_api_request(to) {
+            return None;
+        }
+        long_step::count(1 + body.len() / 256);
+        // This server knows the streams and consumers of its own domain only.
+        let assets = owner.assets().filter(|_| to.starts_with(b"$JS.API."));
+        let targets = long_step::run_if(body.len() > LONG_REQUEST, || {
+            let targets = targets(to, body, assets.as_deref());
+            let is_denied = |target: &Vec<u8>| self.denied_in(user, owner, target).is_some();
+            // Looking up what exists takes locks, and few requests need it.
+            match assets.filter(|_| targets.iter().any(is_denied)) {
+                Some(assets) => without(targets, &present_targets(to, &*assets)),
+                None => targets,
+            }
+        });
+        targets
+            .iter()
+            .find_map(|target| self.denied_in(user, owner, target))
+            .map(|denied| if denied.len() > MAX_CONFIG_SUBJECT { to.to_vec() } else { denied })
+    }
+
+    /// The subject that the user is denied, if JetStream publishes to `target` in `owner`.
+    fn denied_in(&self, user: &Checker, owner: &Account, target: &[u8]) -> Option<Vec<u8>> {
+        // Each matching import would take a copy of it.
+        if target.len() > MAX_CONFIG_SUBJECT {
+            return Some(target.to_vec());
+        }
+        self.as_seen(owner, target.to_vec()).into_iter().find(|seen| self.is_denied(user, seen))
+    }
+
+    /// The subjects of the user's account that messages to `pattern` in `owner` arrive on.
+    fn as_seen(&self, owner: &Account, pattern: Vec<u8>) -> Vec<Vec<u8>> {
+        if owner.id == self.account.id {
+            return vec![pattern];
+        }
+        let imports = self.account.imports();
+        let streams = imports.iter().filter(|import| {
+            import.account == owner.name && matches!(import.kind, ImportKind::Stream { .. })
+        });
+        let seen = streams.filter_map(|import| {
+            let common = subject::intersection(&pattern, import.subject.as_bytes())?;
+            ImportedSubjects::new(import).ok()?.seen(&common)
+        });
+        seen.collect()
+    }
+
+    /// Whether a `deny` names any subject of `pattern`, other than an inbox of the user.
+    fn is_denied(&self, user: &Checker, pattern: &[u8]) -> bool {
+        let is_inbox = |to: &[u8]| {
+            // A mirror or source puts `M.<id>` or `S.<id>` after its `external.deliver`.
+            let is_of_source = subject::is_literal(to)
+                && matches!(to.rsplit(|byte| *byte == b'.').nth(1), Some(b"M" | b"S"));
+            let is_of_server = is_of_source || OF_SERVERS.iter().any(|own| to.starts_with(own));
+            (to.starts_with(b"_") || is_of_server && self.endpoint.kind.is_server())
+                && user.can_subscribe(to, None)
+        };
+        if user.denies_publish_as_copy(pattern) {
+            return true;
+        }
+        if subject::is_literal(pattern) {
+            return user.denies_publish(pattern)
+                && !is_inbox(pattern)
+                && !self.is_private_inbox(user, pattern);
+        }
+        // Many users are denied parts of an API, and many mirrors republish to `>`. What the server
+        // republishes is never a request.
+        let is_open = matches!(subject::tokens(pattern).next(), Some(b"*" | b">"));
+        let denials = user.listed().publish.iter().flat_map(|side| &side.deny);
+        denials.map(|denied| denied.trim().to_owned()).any(|denied| {
+            let is_api = APIS.iter().any(|api| denied.as_bytes().starts_with(api));
+            let common = |denied: &String| subject::intersection(pattern, denied.as_bytes());
+            match common(&denied) {
+                _ if is_open && is_api => false,
+                Some(common) => !is_inbox(&common),
+                None => !is_open && copies_of(&[denied]).iter().any(|copy| common(copy).is_some()),
+            }
+        })
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Configured<T: Default> {
+    config: T,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Snapshot {
+    deliver_subject: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Consumer {
+    deliver_subject: String,
+    metadata: SortedMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Stream {
+    subjects: Vec<String>,
+    subject_transform: Option<SubjectTransformConfig>,
+    republish: Option<RePublish>,
+    mirror: Option<StreamSource>,
+    sources: Vec<StreamSource>,
+}
+
+impl Stream {
+    fn of(config: &StreamConfig) -> Self {
+        Self {
+            subjects: config.subjects.clone(),
+            subject_transform: config.subject_transform.clone(),
+            republish: config.republish.clone(),
+            mirror: config.mirror.clone(),
+            sources: config.sources.clone(),
+        }
+    }
+
+    /// The patterns of what it republishes.
+    fn targets(self, assets: Option<&dyn Assets>) -> Vec<Vec<u8>> {
+        let Some(RePublish { mut src, mut dest, .. }) = self.republish.clone() else {
+            return Vec::new();
+        };
+        if matches!((&*src, &*dest), ("" | ">", ">")) {
+            match self.subject_transform {
+                // If a transform covers all subjects, `>` to `>` means its destination.
+                Some(transform) if self.subjects == [transform.src.as_str()] => {
+                    (src, dest) = (transform.dest.clone(), transform.dest);
+                }
+                Some(_) => {}
+                None => {
+                    if let Some(copied) = assets.and_then(|assets| self.copied_subjects(assets)) {
+                        return copied;
+                    }
+                }
+            }
+        }
+        Vec::from_iter(Transform::new(&src, &dest).ok().flatten().map(|it| it.results()))
+    }
+
+    /// The subjects of a stream that only copies others, if their configurations tell those.
+    fn copied_subjects(&self, assets: &dyn Assets) -> Option<Vec<Vec<u8>>> {
+        let mut all = Vec::new();
+        for source in self.mirror.iter().chain(&self.sources) {
+            long_step::count(1);
+            let is_plain = source.external.is_none() && source.subject_transforms.is_empty();
+            let origin = assets.stream_config(&source.name).filter(|origin| {
+                let copies = origin.mirror.is_some() || !origin.sources.is_empty();
+                is_plain && !copies && origin.subject_transform.is_none()
+            })?;
+            if all.len() + origin.subjects.len() > COPIED_SUBJECTS_MAX {
+                return None;
+            }
+            all.extend(origin.subjects.iter().map(|subject| subject.as_bytes().to_vec()));
+        }
+        Some(all).filter(|all| self.subjects.is_empty() && !all.is_empty())
+    }
+}
+
+impl Consumer {
+    /// The patterns of its deliveries and its dead letters.
+    fn targets(self, stream: &[u8], name: &[u8]) -> Vec<Vec<u8>> {
+        let letters = || [b"$DLQ", stream, name, b">"].join(&b'.');
+        let letters = self.metadata.contains_key("ext.dead_letter").then(letters);
+        given(self.deliver_subject).into_iter().chain(letters).collect()
+    }
+}
+
+fn given(subject: String) -> Option<Vec<u8>> {
+    (!subject.is_empty()).then(|| subject.into_bytes())
+}
+
+fn without(mut all: Vec<Vec<u8>>, present: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    all.retain(|target| !present.contains(target));
+    all
+}
+
+/// Reads some fields of a request with the API's decoder. If that fails, it does so in the API too.
+fn read<T: DeserializeOwned + Default>(body: &[u8]) -> T {
+    Decoder::default().decode(body).unwrap_or_default()
+}
+
+/// The first tokens of a request's subject, after `API`.
+fn words(to: &[u8]) -> [&[u8]; 5] {
+    // The second token may name a domain.
+    let start = if subject::tokens(to).nth(2) == Some(b"API") { 3 } else { 2 };
+    let mut tokens = subject::tokens(to).skip(start);
+    [(); 5].map(|()| tokens.next().unwrap_or(b"*"))
+}
+
+/// The patterns of the subjects that a request to the API has JetStream publish to. Mappings do not
+/// apply to them.
+fn targets(to: &[u8], body: &[u8], assets: Option<&dyn Assets>) -> Vec<Vec<u8>> {
+    match words(to) {
+        [b"STREAM", b"CREATE" | b"UPDATE", ..] => read::<Stream>(body).targets(assets),
+        [b"STREAM", b"RESTORE", ..] => read::<Configured<Stream>>(body).config.targets(None),
+        [b"STREAM", b"SNAPSHOT", ..] => {
+            Vec::from_iter(given(read::<Snapshot>(body).deliver_subject))
+        }
+        [b"CONSUMER", b"CREATE", stream, name, _]
+        | [b"CONSUMER", b"DURABLE", b"CREATE", stream, name] => {
+            read::<Configured<Consumer>>(body).config.targets(stream, name)
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The targets that the stream or consumer has already, which a request to `to` declares or updates.
+fn present_targets(to: &[u8], assets: &dyn Assets) -> Vec<Vec<u8>> {
+    let text = String::from_utf8_lossy;
+    let present = match words(to) {
+        [b"STREAM", b"CREATE" | b"UPDATE", name, ..] => {
+            assets.stream_config(&text(name)).map(|it| Stream::of(&it).targets(Some(assets)))
+        }
+        [b"CONSUMER", b"CREATE", stream, name, _]
+        | [b"CONSUMER", b"DURABLE", b"CREATE", stream, name] => {
+            assets.consumer_config(&text(stream), &text(name)).map(|config| {
+                let deliver_subject = config.deliver_subject.clone();
+                let metadata = config.metadata.iter().map(|(key, _)| (key.clone(), String::new()));
+                Consumer { deliver_subject, metadata: metadata.collect() }.targets(stream, name)
+            })
+        }
+        _ => None,
+    };
+    present.unwrap_or_default()
+}
