@@ -56,6 +56,8 @@ pub struct Account {
     pub(super) waiting_chains: Arc<Tally>,
     /// The memory of its messages that wait for streams and groups in memory, and in files.
     pub(super) parked: [Arc<Tally>; 2],
+    /// The tokens in the long lists of subjects that its leaf nodes have asked not to get.
+    pub(crate) leaf_denials: Arc<Tally>,
     /// Its share of the server's tasks that use the disk.
     pub(super) disk_turns: DiskTurns,
     /// The threads that its connections and consumers have in long steps.
@@ -233,6 +235,7 @@ impl Account {
             mappings: ArcSwapOption::empty(),
             links: Links::default(),
             parked: Default::default(),
+            leaf_denials: Arc::default(),
             disk_turns: DiskTurns::new(DISK_TURNS.0),
             long_steps: Arc::default(),
             backlog: SlowLink::default(),

@@ -20,6 +20,7 @@ mod identity;
 mod imports;
 mod jetstream_limits;
 mod json;
+mod leaf_denials;
 mod leaf_imports;
 mod leaf_payload;
 mod lists;

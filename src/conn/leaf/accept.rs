@@ -2,11 +2,14 @@
 
 use super::session::NAMES;
 use super::{Leaf, Leafs, MINIMUM_VERSION, SAME_CLUSTER};
-use crate::base::limits::LEAF_GREETING_FACTOR;
+use crate::base::limits::{
+    ACCOUNT_PERMISSION_TOKENS_MAX, CLAIMED_PERMISSION_TOKENS_MAX, LARGE_PERMISSION_TOKENS,
+    LEAF_GREETING_FACTOR,
+};
 use crate::base::long_step;
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
-use crate::broker::{CloseReason, Endpoint, Kind};
+use crate::broker::{Account, CloseReason, Endpoint, Kind};
 use crate::conn::client::LeafLogin;
 use crate::conn::compression::{self, Mode};
 use crate::conn::context::Context;
@@ -76,6 +79,26 @@ async fn run(ctx: Arc<Context>, endpoint: Arc<Endpoint>, peer: Option<SocketAddr
 }
 
 impl Leaf {
+    /// Holds the `tokens` of the peer's `deny_imports` to the bounds of a JWT's permissions.
+    fn count_denials(&self, tokens: usize, account: &Account) -> Result<(), CloseReason> {
+        if tokens <= LARGE_PERMISSION_TOKENS {
+            return Ok(());
+        }
+        let mut held = account.leaf_denials.hold();
+        let (whose, max) = if tokens > CLAIMED_PERMISSION_TOKENS_MAX {
+            ("this leaf node", CLAIMED_PERMISSION_TOKENS_MAX)
+        } else if held.grow(tokens) > ACCOUNT_PERMISSION_TOKENS_MAX {
+            ("the account's leaf nodes", ACCOUNT_PERMISSION_TOKENS_MAX)
+        } else {
+            self.ctl().denials = Some(held);
+            return Ok(());
+        };
+        self.send_err_and_log(&format!(
+            "The deny_imports of {whose} have more than {max} tokens, use wildcards"
+        ));
+        Err(CloseReason::ProtocolViolation)
+    }
+
     /// Sends INFO and authenticates the CONNECT. Returns the input after it, and the user.
     async fn admit(self: &Arc<Self>, leafs: &Leafs) -> Result<(Vec<u8>, LeafLogin), CloseReason> {
         let nonce = self.ctx.nonce();
@@ -95,7 +118,9 @@ impl Leaf {
         self.limit_decompression(None);
         let (account, mut permissions) = (login.account.clone(), login.permissions.clone());
         let told = permissions.clone();
+        let tokens = permissions.token_count();
         permissions.subscribe.get_or_insert_default().deny.extend(said.deny_pub);
+        self.count_denials(permissions.token_count() - tokens, &account)?;
         self.ctl().domain = said.domain;
         self.limit(permissions, &account)?;
         self.endpoint.set_flag(flag::HEADERS, said.headers && info.headers);

@@ -50,6 +50,7 @@ use crate::base::limits::CLUSTER_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::base::sorted::SortedSet;
+use crate::base::tally::Held;
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
 use crate::broker::interest::{Announcer, Interest, NO_CLUSTER, Wish};
@@ -111,6 +112,8 @@ struct Ctl {
     isolated: bool,
     /// Whether the connection is included in its account's count.
     counted: bool,
+    /// What the peer's `deny_imports` count against the account.
+    denials: Option<Held>,
     /// The local interest announced to the peer; set once the handshake is complete.
     interest: Option<Arc<Interest>>,
     /// The mapping sources last announced to the peer.
@@ -147,6 +150,7 @@ impl Leaf {
             compression: None,
             isolated: isolates,
             counted: false,
+            denials: None,
             interest: None,
             mapped: Vec::new(),
             has_queue_permissions: false,
