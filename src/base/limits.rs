@@ -335,33 +335,15 @@ pub const MAX_RESTORED_CONSUMER_BYTES: usize = 28 << 20;
 pub const MAX_RESTORED_CONFIG_BYTES: usize = 64 << 20;
 /// Bytes of all open atomic batches of a server, which it holds in memory.
 pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
-/// Bytes of open atomic batches that an account may always have, however small its storage limit
-/// is and whatever other accounts hold.
-pub const RESERVED_BATCH_BYTES: usize = 8 << 20;
 /// Batches of each kind that an account may open even if others have used up the server's limit.
 pub const RESERVED_BATCHES: usize = 8;
-/// Bytes that an account's batched direct gets may hold until they are sent. Beyond that, an
-/// answer ends early, as at `max_bytes`.
-pub const MAX_HELD_READS: usize = 128 << 20;
-/// What each of those counts besides its subjects and messages.
+/// What a batched direct get counts against its account besides its subjects and messages, bytes.
 pub const READ_COST: usize = 16 << 10;
-/// Bytes of memory that an account may always use to detect duplicates. If its storage limit is
-/// higher, that applies.
-pub const RESERVED_ID_BYTES: usize = 16 << 20;
-/// Bytes of memory that the subjects of an account's streams in files may always take. If its storage
-/// limits together are higher, they apply.
-pub const RESERVED_SUBJECT_BYTES: usize = 16 << 20;
-/// The same for the pending messages of its consumers, each of which counts as [`PENDING_COST`].
-pub const RESERVED_PENDING_BYTES: usize = 16 << 20;
 /// About the memory of a pending message, bytes.
 pub const PENDING_COST: usize = 64;
 /// Pending messages that each consumer may always have, and that do not count.
 pub const FREE_PENDING: usize = 1024;
-/// Like [`RESERVED_SUBJECT_BYTES`], for an account's Raft logs in memory and cached entries.
-pub const RESERVED_LOG_BYTES: usize = 64 << 20;
-/// The same for the reply subjects of its waiting pulls and acks.
-pub const RESERVED_REPLY_BYTES: usize = 64 << 20;
-/// What such a pull or ack counts besides its subject, bytes.
+/// What a waiting pull or ack counts against its account besides its subject, bytes.
 pub const REPLY_COST: usize = 512;
 /// So many pulls or acks of each consumer do not count; the default of `max_waiting`.
 pub const FREE_REPLIES: usize = 512;
@@ -369,27 +351,17 @@ pub const FREE_REPLIES: usize = 512;
 pub const FREE_REPLY_LEN: usize = 256;
 /// The longest reply subject of a fast batch that a stream's next leader resumes, bytes.
 pub const RESUMED_REPLY_MAX: usize = 1024;
-/// Beyond that, each group keeps this many bytes of either.
+/// Bytes of its log in memory, and of cached entries, that a group keeps if its account has no room.
 pub const SHORT_LOG_BYTES: usize = 512 << 10;
-
-/// The messages that wait for an account's streams may always take this many times the bytes that
-/// may wait for one stream.
-pub const RESERVED_QUEUES: usize = 4;
-/// They may also take the account's storage limit, up to this many bytes.
-pub const MAX_QUEUED_BYTES: usize = 1 << 30;
 
 /// Most bytes of an account's latency reports that wait for the responder's server.
 pub const WAITING_REPORTS_MAX: usize = 16 << 20;
-/// Most bytes of messages that the sources of an account hold before their origins have answered.
-pub const SOURCES_EARLY_MAX: usize = 64 << 20;
 /// A stream is compacted at once if its files have this many bytes more than twice its messages.
 pub const DEAD_BYTES_MIN: u64 = 32 << 20;
 /// Most sources of a stream with the same deliver subject, of which each handles every message.
 pub const SOURCES_PER_SUBJECT_MAX: usize = 128;
 /// Most bytes that a source has received and not stored: twice the largest window of flow control.
 pub const SOURCE_BACKLOG_MAX: usize = 64 << 20;
-/// The same for all sources of an account.
-pub const SOURCES_BACKLOG_MAX: usize = 512 << 20;
 /// Longest identity of an origin, and longest error text that a source keeps of it, bytes.
 pub const SOURCE_TEXT_MAX: usize = 256;
 

@@ -30,7 +30,7 @@ pub struct Turns<T> {
 #[derive(Debug)]
 struct Waiting<T> {
     /// The lanes that have items, by owner.
-    lanes: SortedMap<String, Lane<T>>,
+    lanes: SortedMap<String, OwnerQueue<T>>,
     /// Their owners, in the order of their turns.
     order: VecDeque<String>,
     workers: usize,
@@ -39,7 +39,7 @@ struct Waiting<T> {
 }
 
 #[derive(Debug)]
-struct Lane<T> {
+struct OwnerQueue<T> {
     /// Each with its size.
     items: VecDeque<(T, usize)>,
     bytes: usize,
@@ -69,7 +69,7 @@ impl<T> Turns<T> {
                 lane.bytes += bytes;
             }
             None => {
-                lanes.insert(owner.to_owned(), Lane { items: [(item, bytes)].into(), bytes });
+                lanes.insert(owner.to_owned(), OwnerQueue { items: [(item, bytes)].into(), bytes });
                 order.push_back(owner.to_owned());
                 if *workers < self.workers_max && !served.iter().any(|it| it == owner) {
                     *workers += 1;

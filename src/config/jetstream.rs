@@ -119,6 +119,8 @@ pub struct JetStreamLimits {
     /// Most consumers of a stream if neither the stream nor its account sets a limit; 0 means the
     /// default, -1 no limit.
     pub default_max_consumers: i64,
+    /// Bytes of memory beside messages for each account without a limit of its own; -1 is no limit.
+    pub max_overhead: Option<i64>,
 }
 
 /// `jetstream { tpm {} }`.
@@ -143,6 +145,12 @@ impl JetStreamOptions {
     /// Whether a cluster elects its meta leader without waiting for contact with its hub.
     pub fn will_not_extend(&self) -> bool {
         self.ext_hint.eq_ignore_ascii_case("no_extend")
+    }
+
+    /// The most bytes that wait in one queue of a stream.
+    pub(crate) fn queue_bytes(&self) -> usize {
+        let configured = usize::try_from(self.stream_max_buffered_size).ok();
+        configured.filter(|bytes| *bytes > 0).unwrap_or(128 << 20)
     }
 
     /// Time from a write to its sync, for files that acknowledgements rest on: Raft logs, and streams
@@ -338,6 +346,14 @@ fn storage_size(item: Item<'_>, name: &str) -> Result<i64, ConfigError> {
         .ok_or_else(|| error(format!("{} is out of the range", quote(text))))
 }
 
+/// Reads `max_overhead`, of the server or of an account. With less, a floor would not hold one message.
+pub(super) fn max_overhead(item: Item<'_>) -> Result<i64, ConfigError> {
+    match storage_size(item, "max_overhead")? {
+        size @ (-1 | 16_000_000..) => Ok(size),
+        _ => Err(item.error("max_overhead must be at least 16M, or -1 for no limit")),
+    }
+}
+
 fn cipher<'a>(entry: Item<'a>, block: Item<'a>) -> Result<StoreCipher, ConfigError> {
     let name = entry.reported_at(block).string()?;
     match name.to_lowercase().as_str() {
@@ -385,6 +401,7 @@ fn limits<'a>(
             Some(Key::MaxRequestBatch) => limits.max_request_batch = typed.integer()?,
             Some(Key::DefaultMaxConsumers) => limits.default_max_consumers = typed.integer()?,
             Some(Key::DuplicateWindow) => limits.duplicates = placeless(typed, cx)?,
+            Some(Key::MaxOverhead) => limits.max_overhead = Some(max_overhead(entry)?),
             Some(Key::Batch) => batch_limits(entry, block, &mut limits, cx)?,
             None => cx.unknown(entry),
         }

@@ -30,9 +30,7 @@ pub mod meta;
 pub mod plan;
 pub mod stream;
 
-pub use common::{
-    context, deadlines, errors, events, held, latencies, metadata, reservations, usage,
-};
+pub use common::{context, deadlines, errors, events, latencies, metadata, reservations, usage};
 pub use context::{Context, Identity};
 pub use stream::JsAccount;
 

@@ -58,6 +58,8 @@ pub struct AccountJetStream {
     pub max_memory: i64,
     /// Bytes on disk.
     pub max_store: i64,
+    /// Bytes of memory beside messages, on each server; `None` leaves it to the server.
+    pub max_overhead: Option<i64>,
     /// Streams.
     pub max_streams: i64,
     /// Consumers.
@@ -104,6 +106,7 @@ impl Default for AccountJetStream {
         Self {
             max_memory: -1,
             max_store: -1,
+            max_overhead: None,
             max_streams: -1,
             max_consumers: -1,
             max_ack_pending: -1,

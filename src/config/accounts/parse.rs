@@ -216,6 +216,9 @@ fn jetstream(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Option<AccountJetStream>
         match Key::find(&entry.key()) {
             Some(Key::MaxMemory) => limits.max_memory = size()?,
             Some(Key::MaxStore) => limits.max_store = size()?,
+            Some(Key::MaxOverhead) => {
+                limits.max_overhead = Some(crate::config::jetstream::max_overhead(entry)?);
+            }
             Some(Key::MaxStreams) => limits.max_streams = size()?,
             Some(Key::MaxConsumers) => limits.max_consumers = size()?,
             Some(Key::MaxBytesRequired) => {

@@ -69,6 +69,9 @@ keys! {
         DuplicateWindow("duplicate_window"): Duration, default "no limit", reloads Yes;
         /// most replicated streams and consumers on this server
         MaxHaAssets("max_ha_assets"): Number, default "no limit", reloads Yes;
+        /// each account's [memory beside messages](jetstream.md#what-an-account-may-cost); -1 is no limit
+        MaxOverhead("max_overhead"):
+            Size, default "the account's storage limits together", reloads Yes, OnlyHere;
         /// limits on batches that clients publish
         Batch("batch"): Block(Batch), reloads Yes;
     }

@@ -3,7 +3,7 @@
 use super::routes::Route;
 use super::{CREATE, Call, admit, deliver, streams};
 use crate::jetstream::assets::creation;
-use crate::jetstream::common::request::{Lane, Request, Taken};
+use crate::jetstream::common::request::{ApiLane, Request, Taken};
 use crate::jetstream::common::response::PREFIX;
 use crate::jetstream::stream::JsAccount;
 use std::sync::Arc;
@@ -29,8 +29,9 @@ pub(super) fn following(account: &JsAccount, first: &Taken) -> Vec<Request> {
 pub(super) fn respond(account: &Arc<JsAccount>, first: &Request, following: &[Request]) {
     let requests = std::iter::once(first).chain(following);
     let calls: Vec<_> = requests.map(|request| Call::new(account, request)).collect();
-    let configs =
-        calls.iter().map(|call| admit(call, Lane::Change).and_then(|()| streams::new_config(call)));
+    let configs = calls
+        .iter()
+        .map(|call| admit(call, ApiLane::Change).and_then(|()| streams::new_config(call)));
     for (call, stream) in calls.iter().zip(creation::create_streams(account, configs.collect())) {
         deliver(call, CREATE, stream.map(|stream| streams::created(&stream)));
     }

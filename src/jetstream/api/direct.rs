@@ -7,12 +7,12 @@ use super::messages::GetRequest;
 use super::pacer::waits_for_link;
 use crate::base::disk::DiskUse;
 use crate::base::json;
-use crate::base::limits::{MAX_HELD_READS, READ_COST};
+use crate::base::limits::READ_COST;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Post, Posts, Work};
 use crate::ds::generic_sublist::SimpleSublist;
+use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::common::request::Request;
-use crate::jetstream::held::Held;
 use crate::jetstream::stream::{JsAccount, Stream};
 use crate::jetstream::{consumer, metadata};
 use crate::model::Time;
@@ -119,9 +119,9 @@ struct ReplyTo {
 
 impl ReplyTo {
     /// Charges a request that may take several turns to its account.
-    fn hold(&self, account: &JsAccount, request: &GetRequest) -> Held {
-        let mut held = account.held.reads.hold();
-        held.grow(READ_COST + self.reply.len() + request.next_by_subj.len());
+    fn hold(&self, account: &JsAccount, request: &GetRequest) -> Charge {
+        let mut held = account.overhead.charge(Kind::Reads);
+        held.add(READ_COST + self.reply.len() + request.next_by_subj.len());
         held
     }
 
@@ -208,7 +208,7 @@ fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: ReplyTo, posts: &m
     let Some(held) = stream.account.upgrade().map(|account| to.hold(&account, &request)) else {
         return;
     };
-    let is_crowded = held.of_all() > MAX_HELD_READS;
+    let is_crowded = held.is_full();
     let next = Mutex::new(Rank::Leaf, next);
     let batch = Batch { stream: stream.clone(), request, to, next, is_crowded, _held: held };
     Arc::new(batch).run(posts);
@@ -223,7 +223,7 @@ struct Batch {
     next: Mutex<Next>,
     /// The account holds too much, so the batch ends with its first message.
     is_crowded: bool,
-    _held: Held,
+    _held: Charge,
 }
 
 /// How far a batch has got.
@@ -339,8 +339,8 @@ fn multi(
             // Those that the first turn sends need no room. A post has its subject twice.
             posted +=
                 size(message) as usize + 2 * (to.reply.len() + stream.name.len()) + HEADERS_LEN;
-            let is_full = held.grow(size(message) as usize + HEADERS_LEN) > MAX_HELD_READS
-                && posted >= TURN_BYTES;
+            held.add(size(message) as usize + HEADERS_LEN);
+            let is_full = posted >= TURN_BYTES && held.is_full();
             match is_full || bytes >= bytes_max(request) || Some(messages.len()) == most {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
@@ -368,7 +368,7 @@ struct Multi {
     stream: Arc<Stream>,
     to: ReplyTo,
     rest: Mutex<Rest>,
-    _held: Held,
+    _held: Charge,
 }
 
 #[derive(Debug)]

@@ -35,7 +35,7 @@ pub use subjects::serve;
 
 use crate::base::tasks;
 use crate::broker::{Account, Posts, service};
-use crate::jetstream::common::request::{Guard, Lane, Pushed, Request, Taken};
+use crate::jetstream::common::request::{ApiLane, Guard, Pushed, Request, Taken};
 use crate::jetstream::common::response::{
     self, Answer, PREFIX, RESET, RequestParts, envelope, time_response,
 };
@@ -114,18 +114,18 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     if let Some(names) = subject.strip_prefix(b"DIRECT.GET.") {
         return direct::get(account, names, &request, posts);
     }
-    let (lane, topic, route) = (Lane::of(subject), topic(subject), Route::of(subject));
+    let (lane, topic, route) = (ApiLane::of(subject), topic(subject), Route::of(subject));
     let names = subject.strip_prefix(b"CONSUMER.INFO.");
     let hold = names
         .and_then(|names| consumer::hold_for_info(account, names))
         .map(|hold| Arc::new(hold) as Guard);
     let now = account.ctx.hub.env.clock().now();
-    if lane == Lane::Change && account.ctx.is_clustered() {
+    if lane == ApiLane::Change && account.ctx.is_clustered() {
         account.ctx.latencies.arrivals.note(&request.reply, now);
     }
     let request = Request { hold, queued: Some(now), ..request };
     // Waking a worker costs more than all else that a silent server does for a read.
-    if let Some(route) = route.filter(|route| lane == Lane::Info || route.kind == MSG_GET)
+    if let Some(route) = route.filter(|route| lane == ApiLane::Info || route.kind == MSG_GET)
         && let Some(cluster) = cluster::ClusterApi::of(&account.ctx)
         && account.requests.is_idle(lane)
         && cluster.ignore_at_once(&Call::new(account, &request), route, lane)
@@ -134,8 +134,8 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     }
     let options = account.ctx.options.load();
     let limit = match lane {
-        Lane::Info => options.info_queue_limit,
-        Lane::Change => options.request_queue_limit,
+        ApiLane::Info => options.info_queue_limit,
+        ApiLane::Change => options.request_queue_limit,
     };
     match account.requests.push(lane, topic, request, usize::try_from(limit).unwrap_or(0)) {
         Pushed::Waits => {}
@@ -154,7 +154,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
 }
 
 /// Starts a task that answers a lane's requests until none is ready.
-fn start_worker(account: &Arc<JsAccount>, lane: Lane) {
+fn start_worker(account: &Arc<JsAccount>, lane: ApiLane) {
     let (tasks, account) = (&account.ctx.tasks, account.clone());
     tasks.spawn_blocking_task(async move {
         let mut finished = None;
@@ -185,10 +185,10 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // As upstream, other subjects get no answer.
     let Some(route) = Route::of(subject) else { return };
-    let (mut call, kind, lane) = (Call::new(account, request), route.kind, Lane::of(subject));
+    let (mut call, kind, lane) = (Call::new(account, request), route.kind, ApiLane::of(subject));
     if let Mode::Clustered(cluster) = &call.mode
         && matches!(route.place, Place::Meta | Place::MetaOrOrigin)
-        && lane == Lane::Change
+        && lane == ApiLane::Change
     {
         cluster.meta.await_proposals(&account.account.name).await;
     }
@@ -216,7 +216,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
         Outcome::Again if request.tries >= AGAIN.1 => {}
         Outcome::Again => {
             let stream_created = request.stream_created.or_else(|| match &call.mode {
-                Mode::Clustered(cluster) if lane == Lane::Change => {
+                Mode::Clustered(cluster) if lane == ApiLane::Change => {
                     cluster.awaited_stream(&call, route.place)
                 }
                 _ => None,
@@ -230,7 +230,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
 }
 
 /// Runs a request's handler, if this is the server to do so.
-fn dispatch(call: &mut Call<'_>, route: &Route, lane: Lane) -> Outcome {
+fn dispatch(call: &mut Call<'_>, route: &Route, lane: ApiLane) -> Outcome {
     call.role = match &call.mode {
         Mode::Clustered(cluster) => match cluster.claim(call, route, lane) {
             Ok(_) if cluster.has_outlived_stream(call) => return errors::STREAM_NOT_FOUND.into(),
@@ -249,8 +249,8 @@ fn dispatch(call: &mut Call<'_>, route: &Route, lane: Lane) -> Outcome {
         _ if call.is_late() => Outcome::Silence,
         // Another server leads by now. A change may be proposed in part, so its client asks again.
         (Role::MetaLeader, Err(error)) if error == errors::CLUSTER_NOT_LEADER => match lane {
-            Lane::Info => Outcome::Again,
-            Lane::Change => Outcome::Silence,
+            ApiLane::Info => Outcome::Again,
+            ApiLane::Change => Outcome::Silence,
         },
         (Role::MetaLeader, Err(error)) if offline.contains(&error) => Outcome::Late(error),
         (Role::MetaLeader, Err(error)) if may_find_peers_soon(call, &error) => Outcome::Again,
@@ -259,12 +259,12 @@ fn dispatch(call: &mut Call<'_>, route: &Route, lane: Lane) -> Outcome {
 }
 
 /// The checks that come before every handler.
-fn admit(call: &Call<'_>, lane: Lane) -> Result<(), ApiError> {
+fn admit(call: &Call<'_>, lane: ApiLane) -> Result<(), ApiError> {
     let checks_level = matches!(call.role, Role::Leader | Role::MetaLeader);
     if checks_level && !metadata::is_level_enough(&call.request.headers) {
         return Err(errors::REQUIRED_API_LEVEL);
     }
-    let writes = matches!(call.mode, Mode::Single) && lane == Lane::Change;
+    let writes = matches!(call.mode, Mode::Single) && lane == ApiLane::Change;
     match writes && call.account.ctx.is_disk_stalled() {
         true => Err(errors::INSUFFICIENT_RESOURCES),
         false => Ok(()),

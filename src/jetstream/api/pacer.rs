@@ -8,11 +8,11 @@ use super::direct::TURN_BYTES;
 use super::take;
 use crate::base::Mono;
 use crate::base::disk::DiskUse;
-use crate::base::limits::{API_QUEUE_BYTES_MAX, TURN_TIME};
+use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Posts, Work, service};
+use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::common::request::Request;
-use crate::jetstream::held::Held;
 use crate::jetstream::stream::JsAccount;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -59,23 +59,19 @@ impl<'a> Pacer<'a> {
         if self.waiting.is_empty() {
             return;
         }
-        let (account, count) = (self.account, self.waiting.len());
-        let mut held = account.held.gets.hold();
-        let mut is_full = held.grow(WAITING_BYTES) > API_QUEUE_BYTES_MAX;
+        let account = self.account;
+        let mut charge = account.overhead.charge(Kind::Gets);
+        let mut fits = charge.try_reserve(WAITING_BYTES);
         self.waiting.retain(|request| {
-            is_full =
-                is_full || held.grow(size_of::<Request>() + request.len()) > API_QUEUE_BYTES_MAX;
-            !is_full
+            fits = fits && charge.try_reserve(size_of::<Request>() + request.len());
+            fits
         });
-        if self.waiting.len() < count {
-            let name = &account.account.name;
-            account.ctx.hub.warn_rarely(format_args!(
-                "Dropping direct gets of account {name:?}: too many are waiting"
-            ));
+        if !fits {
+            account.warn_of_overhead(Kind::Gets);
         }
         if !self.waiting.is_empty() {
             let requests = Mutex::new(Rank::Leaf, self.waiting);
-            posts.later(Arc::new(Waiting { account: account.clone(), requests, _held: held }));
+            posts.later(Arc::new(Waiting { account: account.clone(), requests, _charge: charge }));
         }
     }
 }
@@ -97,7 +93,7 @@ pub(super) fn waits_for_link(account: &JsAccount, work: &Arc<impl Work + 'static
 struct Waiting {
     account: Arc<JsAccount>,
     requests: Mutex<VecDeque<Request>>,
-    _held: Held,
+    _charge: Charge,
 }
 
 impl Work for Waiting {

@@ -133,7 +133,7 @@ impl Assets {
     /// Deletes consumers whose deletion this server has missed. They would hold messages back.
     fn sweep_consumers(&self, table: &Table, account: &JsAccount) {
         // Restored consumers look the same until they are assigned.
-        if account.held.assigning.holders() > 0 {
+        if account.counts.assigning.holders() > 0 {
             return self.needs_sweep.store(true, Ordering::Relaxed);
         }
         let account_name = &account.account.name;

@@ -3,7 +3,8 @@
 use super::open;
 use crate::base::json;
 use crate::base::limits::{MAX_RESTORED_CONFIG_BYTES, MAX_RESTORED_CONSUMER_BYTES};
-use crate::jetstream::common::held::Held;
+use crate::base::tally::Held;
+use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
@@ -53,7 +54,10 @@ pub struct Unassigned {
 
 impl Unassigned {
     pub fn of(account: &JsAccount) -> Self {
-        Self { configs: account.held.restored.hold(), states: account.held.restored_states.hold() }
+        Self {
+            configs: account.counts.restored.hold(),
+            states: account.counts.restored_states.hold(),
+        }
     }
 }
 
@@ -64,7 +68,7 @@ struct RestoreAdmission<'a> {
     reserved: i64,
     consumers: Vec<(String, Arc<ConsumerConfig>)>,
     unassigned: &'a mut Unassigned,
-    overhead: Held,
+    overhead: Charge,
     filters: Held,
 }
 
@@ -82,9 +86,13 @@ impl Admission for RestoreAdmission<'_> {
         true
     }
 
-    fn hold_overhead(&mut self, bytes: u64) -> u64 {
+    fn hold_overhead(&mut self, bytes: u64) -> Result<(), String> {
+        let more = (bytes as usize).saturating_sub(self.overhead.bytes());
+        if more > 0 && !self.overhead.try_reserve(more) {
+            return Err(self.account.overhead_refusal(Kind::Restores));
+        }
         self.overhead.set(bytes as usize);
-        self.account.held.archives.bytes() as u64
+        Ok(())
     }
 
     fn admit(&mut self, info: &mut FileConsumerInfo, state: &ConsumerState) -> Result<(), String> {
@@ -104,7 +112,7 @@ impl Admission for RestoreAdmission<'_> {
         metadata::restore_level(&mut config.metadata, &info.config.metadata)?;
         info.config = ConsumerConfig { num_replicas, ..config };
         let tokens = bounds::filter_tokens(&info.config);
-        let all = self.filters.grow(tokens) + self.account.held.filters.bytes();
+        let all = self.filters.grow(tokens) + self.account.counts.filters.bytes();
         bounds::check_filter_tokens(all - tokens, all).map_err(|e| e.to_string())?;
         self.admit_assignment(&info.config, state)?;
         self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
@@ -180,8 +188,8 @@ pub fn restore_stream(
         reserved: 0,
         consumers: Vec::new(),
         unassigned,
-        overhead: account.held.archives.hold(),
-        filters: account.held.restored_filters.hold(),
+        overhead: account.overhead.charge(Kind::Restores),
+        filters: account.counts.restored_filters.hold(),
     };
     restore::restore(place, &info, &mut admission, now_ns, input).map_err(|e| {
         match account.stream(&config.name) {

@@ -89,7 +89,7 @@ impl Assets {
             assignment.request().send(&account, "stream_restore", Ok(answer));
             let ended = restore.run().await;
             let changes = assets.end_restore(&account, Arc::new(done), ended.stream.clone());
-            let assigning = account.held.assigning.hold();
+            let assigning = account.counts.assigning.hold();
             assets.forward_in_steps(&account, changes.clone()).await;
             let repeated = assets.clone().repeat_end(account.clone(), changes.clone());
             assets.ctx.tasks.spawn_abortable(async move {

@@ -1,14 +1,15 @@
 //! What the streams, consumers and requests of one account share.
 
+use super::overhead::Overhead;
 use super::questions::Questions;
 use super::request::Queue;
 use crate::base::limits::ACCOUNT_THREADS_MAX;
 use crate::base::share::ThreadShare;
+use crate::base::tally::Tally;
 use crate::broker::{Account, Endpoint, Service, SlowLink, Subscription, service};
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::context::Context;
 use crate::jetstream::events::{self, Action, StreamAction};
-use crate::jetstream::held::HeldMemory;
 use crate::jetstream::usage::{Tiers, Usage};
 use crate::model::short_hash;
 use crate::store::file::layout;
@@ -31,8 +32,10 @@ pub struct AccountContext {
     pub usage: Usage,
     /// Usage by tier, on this server and on the others.
     pub tiers: Tiers,
-    /// The memory that it holds outside its streams.
-    pub held: HeldMemory,
+    /// Its budget for memory beside its messages.
+    pub(crate) overhead: Arc<Overhead>,
+    /// What counts against limits that are not of this server's memory.
+    pub(crate) counts: Counts,
     /// Queued API requests.
     pub requests: Queue,
     /// Its share of the blocking threads, for work that clients can cause in any amount.
@@ -42,6 +45,29 @@ pub struct AccountContext {
     /// The link that cannot keep up with its responses, their advisories or its snapshots.
     pub slow_link: SlowLink,
     endpoint: OnceLock<Arc<Endpoint>>,
+}
+
+/// What an account has on this server that counts against a number, its storage or a cluster's table.
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    /// Open atomic batches.
+    pub atomic: Arc<Tally>,
+    /// Open fast batches.
+    pub fast: Arc<Tally>,
+    /// Tokens in the filters of consumers.
+    pub filters: Arc<Tally>,
+    /// The same for restored consumers that are not open yet.
+    pub restored_filters: Arc<Tally>,
+    /// Bytes that the messages in flight will add to streams in files.
+    pub proposed_to_files: Arc<Tally>,
+    /// The same for streams in memory.
+    pub proposed_to_memory: Arc<Tally>,
+    /// Bytes that the configurations of restored consumers will add to the table of assignments.
+    pub restored: Arc<Tally>,
+    /// The same for their states.
+    pub restored_states: Arc<Tally>,
+    /// Finished restores whose consumers are being assigned.
+    pub assigning: Arc<Tally>,
 }
 
 /// Subjects that clients send to, and the ids of the subscriptions for them.
@@ -58,6 +84,8 @@ impl AccountContext {
     pub fn new(ctx: &Arc<Context>, account: &Arc<Account>, limits: AccountJetStream) -> Self {
         let options = ctx.options.load();
         let domain = if options.domain.is_empty() { "_" } else { &*options.domain };
+        let overhead = Arc::new(Overhead::default());
+        overhead.configure(&limits, &options);
         Self {
             ack_tokens: format!("{domain}.{}.", short_hash(&account.name)),
             ctx: ctx.clone(),
@@ -65,7 +93,8 @@ impl AccountContext {
             limits: ArcSwap::from_pointee(limits),
             usage: Usage::default(),
             tiers: Tiers::default(),
-            held: HeldMemory::default(),
+            overhead,
+            counts: Counts::default(),
             requests: Queue::default(),
             threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
             questions: Questions::new(ctx),

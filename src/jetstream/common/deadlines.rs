@@ -1,6 +1,6 @@
 //! The timers of streams, consumers and Raft groups.
 //!
-//! One task watches all deadlines, and only moves those that are due to their [`Lane`]. Each lane
+//! One task watches all deadlines, and only moves those that are due to their [`TimerLane`]. Each lane
 //! with work has a task, so that no account's timers wait for those of another. Owners that use the
 //! disk have lanes apart from those that do not.
 //!
@@ -29,7 +29,7 @@ const GROUPS_TOGETHER: usize = 64;
 
 /// Owners that are called one after the other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
+pub enum TimerLane {
     /// The streams, sources and consumers of the account with this id.
     Assets(u32),
     /// The Raft groups of the account with this name. A late heartbeat would cause an election.
@@ -37,12 +37,12 @@ pub enum Lane {
 }
 
 /// A lane's owners with the same use of the disk.
-type Line = (Lane, DiskUse);
+type Line = (TimerLane, DiskUse);
 
 /// An owner of deadlines.
 pub trait Timed: Send + Sync {
     /// The owner's lane; `None` if its account is gone.
-    fn lane(&self) -> Option<Lane>;
+    fn lane(&self) -> Option<TimerLane>;
     /// Whether its work may wait for the disk.
     fn disk_use(&self) -> DiskUse;
     /// The broker endpoint that publishes the owner's messages.
@@ -166,7 +166,11 @@ impl Deadlines {
 
     /// The next owner of a lane of groups. It does not matter which of them publishes.
     fn next_group_of(&self, lane: &Line) -> Option<Weak<dyn Timed>> {
-        self.lanes.lock().get_mut(lane).filter(|_| matches!(lane.0, Lane::Groups(_)))?.pop_front()
+        self.lanes
+            .lock()
+            .get_mut(lane)
+            .filter(|_| matches!(lane.0, TimerLane::Groups(_)))?
+            .pop_front()
     }
 
     /// Calls an owner, and the groups that can share its delivery.

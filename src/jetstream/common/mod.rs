@@ -8,10 +8,10 @@
 //! | [`errors`] | the errors of the API |
 //! | [`events`] | advisories under `$JS.EVENT.` |
 //! | [`footprint`] | what streams in memory really take |
-//! | [`held`] | memory that accounts hold outside their streams |
 //! | [`kept_reply`] | reply subjects that wait for their answer |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
 //! | [`metadata`] | what servers write into the metadata of streams and consumers |
+//! | [`overhead`] | an account's budget for memory beside its messages |
 //! | [`policy`] | how MQTT's streams differ from others |
 //! | [`questions`] | other servers' questions about streams and consumers |
 //! | [`request`] | API requests and their queues |
@@ -28,11 +28,11 @@ pub mod deadlines;
 pub mod errors;
 pub mod events;
 pub mod footprint;
-pub mod held;
 pub mod kept_reply;
 pub mod latencies;
 pub mod lines;
 pub mod metadata;
+pub mod overhead;
 pub mod policy;
 pub mod questions;
 pub mod request;

@@ -6,8 +6,8 @@
 use crate::base::limits::{QUESTION_THREADS_MAX, QUESTIONS_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
+use crate::base::tally::{Held, Tally};
 use crate::jetstream::context::Context;
-use crate::jetstream::held::{Held, Tally};
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;

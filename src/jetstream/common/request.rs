@@ -114,14 +114,14 @@ impl Request {
 
 /// One of an account's queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub enum ApiLane {
     /// Requests that may change something.
     Change,
     /// Read-only requests.
     Info,
 }
 
-impl Lane {
+impl ApiLane {
     /// The lane for a subject, given without `$JS.API.`.
     pub fn of(subject: &[u8]) -> Self {
         let asks: [&[u8]; 7] = [
@@ -232,15 +232,15 @@ impl Default for Queue {
 }
 
 impl Queue {
-    fn lane(&self, lane: Lane) -> &Mutex<Waiting> {
+    fn lane(&self, lane: ApiLane) -> &Mutex<Waiting> {
         match lane {
-            Lane::Change => &self.change,
-            Lane::Info => &self.info,
+            ApiLane::Change => &self.change,
+            ApiLane::Info => &self.info,
         }
     }
 
     /// Queues a request. A lane that reaches `limit` requests is dropped entirely.
-    pub fn push(&self, lane: Lane, topic: Topic, request: Request, limit: usize) -> Pushed {
+    pub fn push(&self, lane: ApiLane, topic: Topic, request: Request, limit: usize) -> Pushed {
         let mut waiting = self.lane(lane).lock();
         waiting.bytes += request.len();
         waiting.requests.push(topic, request);
@@ -254,7 +254,7 @@ impl Queue {
     }
 
     /// The next request for a worker, which passes the topic of its last one. `None` ends the worker.
-    pub fn pop(&self, lane: Lane, finished: Option<Topic>) -> Option<Taken> {
+    pub fn pop(&self, lane: ApiLane, finished: Option<Topic>) -> Option<Taken> {
         let mut waiting = self.lane(lane).lock();
         let (topic, request) = waiting.requests.next(finished)?;
         waiting.bytes -= request.len();
@@ -271,7 +271,7 @@ impl Queue {
     }
 
     /// Whether a new request would be the only one in its lane.
-    pub fn is_idle(&self, lane: Lane) -> bool {
+    pub fn is_idle(&self, lane: ApiLane) -> bool {
         self.lane(lane).lock().requests.is_idle()
     }
 
@@ -308,21 +308,27 @@ mod tests {
     #[test]
     fn who_asks_too_much_loses_what_waits() {
         let queue = Queue::default();
-        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::NeedsWorker);
-        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::Waits);
+        assert_eq!(queue.push(ApiLane::Change, topic(), request(1), 3), Pushed::NeedsWorker);
+        assert_eq!(queue.push(ApiLane::Change, topic(), request(1), 3), Pushed::Waits);
         assert_eq!(
-            queue.push(Lane::Info, topic(), request(1), 3),
+            queue.push(ApiLane::Info, topic(), request(1), 3),
             Pushed::NeedsWorker,
             "each has its own"
         );
-        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::Dropped(3));
-        assert!(queue.pop(Lane::Change, None).is_none());
+        assert_eq!(queue.push(ApiLane::Change, topic(), request(1), 3), Pushed::Dropped(3));
+        assert!(queue.pop(ApiLane::Change, None).is_none());
         assert_eq!(
-            queue.push(Lane::Change, topic(), request(API_QUEUE_BYTES_MAX), 3),
+            queue.push(ApiLane::Change, topic(), request(API_QUEUE_BYTES_MAX), 3),
             Pushed::NeedsWorker
         );
-        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::Dropped(2), "by size");
-        assert!(queue.pop(Lane::Change, None).is_none() && queue.pop(Lane::Info, None).is_some());
+        assert_eq!(
+            queue.push(ApiLane::Change, topic(), request(1), 3),
+            Pushed::Dropped(2),
+            "by size"
+        );
+        assert!(
+            queue.pop(ApiLane::Change, None).is_none() && queue.pop(ApiLane::Info, None).is_some()
+        );
     }
 
     #[test]
@@ -333,19 +339,19 @@ mod tests {
         assert!(ticket.is_some() && queue.backlog.admit(&request(1)).is_none());
         drop(ticket);
         assert!(queue.backlog.admit(&request(1)).is_some());
-        assert_eq!(queue.push(Lane::Info, topic(), large, 3), Pushed::Dropped(1));
+        assert_eq!(queue.push(ApiLane::Info, topic(), large, 3), Pushed::Dropped(1));
     }
 
     #[test]
     fn only_questions_are_asked_beside_the_others() {
         for (subject, lane) in [
-            ("INFO", Lane::Info),
-            ("STREAM.INFO.S", Lane::Info),
-            ("CONSUMER.LIST.S", Lane::Info),
-            ("STREAM.MSG.GET.S", Lane::Change),
-            ("STREAM.DELETE.INFO", Lane::Change),
+            ("INFO", ApiLane::Info),
+            ("STREAM.INFO.S", ApiLane::Info),
+            ("CONSUMER.LIST.S", ApiLane::Info),
+            ("STREAM.MSG.GET.S", ApiLane::Change),
+            ("STREAM.DELETE.INFO", ApiLane::Change),
         ] {
-            assert_eq!(Lane::of(subject.as_bytes()), lane, "{subject}");
+            assert_eq!(ApiLane::of(subject.as_bytes()), lane, "{subject}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Responses to API requests, and their audit advisories.
 
 use super::account::AccountContext;
-use super::request::Lane;
+use super::request::ApiLane;
 use super::requester::Requester;
 use crate::base::{Mono, json};
 use crate::broker::{Post, Posts, service};
@@ -169,9 +169,9 @@ fn audit(account: &AccountContext, asked: &RequestParts<'_>, answer: &[u8], post
 /// Records how long a request has waited for its response, if it is known when it was `queued`.
 pub fn time_response(account: &AccountContext, subject: &[u8], queued: Option<Mono>) {
     let (Some(queued), ctx) = (queued, &account.ctx) else { return };
-    let histogram = match Lane::of(subject.strip_prefix(PREFIX).unwrap_or_default()) {
-        Lane::Info => &ctx.latencies.api_info,
-        Lane::Change => &ctx.latencies.api_change,
+    let histogram = match ApiLane::of(subject.strip_prefix(PREFIX).unwrap_or_default()) {
+        ApiLane::Info => &ctx.latencies.api_info,
+        ApiLane::Change => &ctx.latencies.api_change,
     };
     histogram.record(ctx.hub.env.clock().now().since(queued), 1);
 }

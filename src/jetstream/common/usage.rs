@@ -210,31 +210,6 @@ impl AccountContext {
         short.get(&(self.account.name.clone(), stream.name.clone())).cloned()
     }
 
-    /// The account's limit for a stream's kind of storage, in bytes.
-    pub fn storage_max(&self, stream: &StreamConfig) -> usize {
-        let all = self.limits.load();
-        let max = all.tier(stream.num_replicas).map_or(0, |limits| match stream.storage {
-            StorageType::File => limits.max_store,
-            StorageType::Memory => limits.max_memory,
-        });
-        usize::try_from(max).unwrap_or(usize::MAX)
-    }
-
-    /// The most memory for one kind of state that the reported usage leaves out: all storage limits
-    /// together, and at least `reserved`. `None` if any storage is unlimited.
-    pub fn overhead_max(&self, reserved: usize) -> Option<usize> {
-        let all = self.limits.load();
-        let tiers = all.tiers.values().chain(all.tiers.is_empty().then_some(&**all));
-        let mut limits = tiers.flat_map(|tier| [tier.max_memory, tier.max_store]);
-        let add = |sum: usize, max| Some(sum.saturating_add(usize::try_from(max).ok()?));
-        Some(limits.try_fold(0, add)?.max(reserved))
-    }
-
-    /// Whether `held` bytes have reached [`AccountContext::overhead_max`].
-    pub fn exceeds_overhead(&self, held: usize, reserved: usize) -> bool {
-        held >= reserved && self.overhead_max(reserved).is_some_and(|max| held >= max)
-    }
-
     /// Bytes by which the account's limits let a stream grow; `None` if its tier has no limits. A
     /// tier's limit counts each message once; an untiered limit counts every replica.
     fn account_room(&self, stream: &StreamConfig) -> Option<u64> {

@@ -52,13 +52,14 @@ use crate::base::Mono;
 use crate::base::disk::DiskUse;
 use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Held;
 use crate::broker::{Account, Endpoint, Posts, service};
 use crate::config::jetstream::RaftLog;
 use crate::jetstream::common::kept_reply::KeptReply;
+use crate::jetstream::common::overhead::Charge;
 use crate::jetstream::common::policy::Policy;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::held::Held;
 use crate::jetstream::plan::{bounds, consumer_config};
 use crate::jetstream::stream::{JsAccount, Stream, retention};
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
@@ -135,7 +136,7 @@ struct State {
     /// What its filters count against the account; `None` if they are few.
     filter_tokens: Option<Box<Held>>,
     /// The same for its pending messages.
-    pending_held: Option<Box<Held>>,
+    pending_held: Option<Box<Charge>>,
     /// Watches for interest in the deliver subject.
     listeners: Option<Arc<InterestWatch>>,
     /// Receives the answers to dead letters.
@@ -544,7 +545,7 @@ fn fresh_core(
 fn hold_filters(account: &JsAccount, config: &ConsumerConfig) -> Option<Box<Held>> {
     let tokens = bounds::filter_tokens(config);
     (tokens > 0).then(|| {
-        let mut held = account.held.filters.hold();
+        let mut held = account.counts.filters.hold();
         held.set(tokens);
         Box::new(held)
     })

@@ -99,7 +99,7 @@ impl StreamExt for Stream {
                 }
             };
         let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
-        let tokens = account.held.filters.bytes();
+        let tokens = account.counts.filters.bytes();
         match consumer_config::plan(config, action, &setting, &consumers, is_bound)? {
             Plan::New(mut config) => {
                 check_filter_tokens(tokens, tokens + filter_tokens(&config))?;
@@ -133,7 +133,7 @@ impl StreamExt for Stream {
         let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
         let (stream, limits) = (self.config(), account.limits.load());
         let (options, consumers) = (self.ctx.options.load(), self.consumers());
-        let tokens = account.held.filters.bytes();
+        let tokens = account.counts.filters.bytes();
         let account = limits.tier(stream.num_replicas).ok_or(errors::NO_LIMITS)?;
         let setting =
             Setting { stream: &stream, server: &options.limits, account, pedantic: false };

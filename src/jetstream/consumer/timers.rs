@@ -8,7 +8,7 @@ use crate::base::disk::DiskUse;
 use crate::broker::sublist::Watcher;
 use crate::broker::{Account, Endpoint, Posts, Work};
 use crate::jetstream::context::Context;
-use crate::jetstream::deadlines::{HORIZON, Lane, Timed};
+use crate::jetstream::deadlines::{HORIZON, Timed, TimerLane};
 use crate::jetstream::plan::table::Change;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -60,8 +60,8 @@ impl Timed for Consumer {
         self.disk_use
     }
 
-    fn lane(&self) -> Option<Lane> {
-        Some(Lane::Assets(self.account.id))
+    fn lane(&self) -> Option<TimerLane> {
+        Some(TimerLane::Assets(self.account.id))
     }
 
     fn publisher(&self) -> Arc<Endpoint> {

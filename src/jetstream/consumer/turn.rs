@@ -8,8 +8,8 @@ use super::core::{Source, StopReason};
 use super::outlet::Out;
 use super::{Consumer, State};
 use crate::base::disk::DiskUse;
-use crate::base::limits::RESERVED_PENDING_BYTES;
 use crate::broker::{Endpoint, Posts, Work};
+use crate::jetstream::common::overhead::Kind;
 use crate::jetstream::stream::{self, Stream, retention};
 use crate::model::PriorityPolicy;
 use crate::store::stream::StoredMessage;
@@ -111,8 +111,11 @@ impl Consumer {
         let mut out = Out::new(self, &account.account, posts);
         out.letter_inbox = self.letter_inbox(state);
         let has_letters = out.letter_inbox.is_some();
-        let pending = account.held.pending.bytes();
-        state.core.set_crowded(account.exceeds_overhead(pending, RESERVED_PENDING_BYTES));
+        let is_crowded = account.overhead.is_full(Kind::Pending);
+        if is_crowded {
+            account.warn_of_overhead(Kind::Pending);
+        }
+        state.core.set_crowded(is_crowded);
         state.core.tick(now, &mut out);
         let rest = {
             let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
@@ -164,7 +167,9 @@ impl Consumer {
             rest
         };
         if state.core.pending_memory() > 0 {
-            state.pending_held.get_or_insert_with(|| Box::new(account.held.pending.hold()));
+            state
+                .pending_held
+                .get_or_insert_with(|| Box::new(account.overhead.charge(Kind::Pending)));
         }
         let (posted, behind) = out.finish();
         if rest == StopReason::Behind && !state.waits {

@@ -2,24 +2,7 @@
 //! the server.
 
 use super::State;
-use crate::base::limits::{RESERVED_LOG_BYTES, SHORT_LOG_BYTES};
-use crate::base::tally::Held;
-use crate::jetstream::common::account::AccountContext;
-
-/// A group's part of what the logs of an account with storage limits take on this server.
-#[derive(Debug)]
-pub struct LogMemory {
-    held: Held,
-    max: usize,
-}
-
-impl LogMemory {
-    /// An empty part; `None` if the account has no limits.
-    pub fn of(account: &AccountContext) -> Option<Self> {
-        let max = account.overhead_max(RESERVED_LOG_BYTES)?;
-        Some(Self { held: account.held.logs.hold(), max })
-    }
-}
+use crate::base::limits::SHORT_LOG_BYTES;
 
 impl State {
     /// Updates the count. If the account has too much, shrinks the cache. Returns whether it or the
@@ -31,8 +14,12 @@ impl State {
         self.footprint.set(if of_log > 0 { of_log * 3 / 2 + self.recent.bytes() } else { 0 });
         let is_crowded = of_log > 0 && self.footprint.is_crowded();
         let Some(memory) = &mut self.memory else { return is_crowded };
-        memory.held.set(of_log + self.recent.bytes());
-        let is_short = memory.held.of_all() > memory.max;
+        let bytes = of_log + self.recent.bytes();
+        // Small changes wait, so that an account's groups do not write to one counter for each entry.
+        if bytes.abs_diff(memory.bytes()) > bytes / 32 {
+            memory.set(bytes);
+        }
+        let is_short = memory.is_full();
         if is_short {
             self.recent.shrink_to(SHORT_LOG_BYTES);
         }

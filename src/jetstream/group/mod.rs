@@ -69,7 +69,6 @@ pub use beats::Beats;
 pub use hand_over::{Drain, HandOver};
 pub(in crate::jetstream) use invariants::checked;
 pub use lifecycle::{Halt, ReplicaLifecycle, ReplicaState, Transition};
-pub use memory::LogMemory;
 pub use node::Node;
 pub use owner::{ApplyResult, Event, Owner};
 pub use recent::EntryCache;
@@ -86,9 +85,10 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::tally::Held;
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::common::footprint::Footprint;
+use crate::jetstream::common::overhead::Charge;
 use crate::jetstream::common::request::CededTerm;
 use crate::jetstream::context::{Context, concerns_all_streams};
-use crate::jetstream::deadlines::{Lane, Timed};
+use crate::jetstream::deadlines::{Timed, TimerLane};
 use crate::model::StorageType;
 use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start, TIMER_GRID};
 use crate::raft::log::LogError;
@@ -158,7 +158,7 @@ struct State {
     log: Option<GroupLog>,
     always_synced: bool,
     recent: EntryCache,
-    memory: Option<LogMemory>,
+    memory: Option<Charge>,
     footprint: Footprint,
     /// The last entry that was added to the log and not reported to the core.
     unsaved: Option<(u64, u64)>,
@@ -550,8 +550,8 @@ impl Timed for Group {
         self.disk_use
     }
 
-    fn lane(&self) -> Option<Lane> {
-        Some(Lane::Groups(self.account.clone()))
+    fn lane(&self) -> Option<TimerLane> {
+        Some(TimerLane::Groups(self.account.clone()))
     }
 
     fn publisher(&self) -> Arc<Endpoint> {

@@ -8,6 +8,7 @@ use crate::base::disk::DiskUse;
 use crate::base::limits::LONG_STEP_TIME;
 use crate::base::tasks;
 use crate::broker::{Posts, Work, service};
+use crate::jetstream::common::overhead::Charge;
 use crate::raft::core::{Core, Snapshot};
 use crate::raft::log::LogError;
 use crate::raft::wire::{AppendEntry, EntryKind, PeerId, PeerState};
@@ -107,8 +108,8 @@ pub trait Owner: Send + Sync {
     /// Entries and bytes of the log above which a snapshot is worth its cost.
     fn log_max(&self) -> (u64, u64);
 
-    /// What the log's memory counts against, by the account's present limits.
-    fn log_memory(&self) -> Option<super::LogMemory> {
+    /// An empty part of the budget that the log's memory counts against.
+    fn log_memory(&self) -> Option<Charge> {
         None
     }
 

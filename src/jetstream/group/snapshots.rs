@@ -89,7 +89,7 @@ impl Group {
         let memory = owner.log_memory();
         let is_needed = {
             let mut state = self.state.lock();
-            state.memory = memory;
+            state.memory = memory.map(|new| state.memory.take().unwrap_or(new));
             let is_short = state.count_memory();
             let held = state.core.applied().saturating_sub(state.core.snapshot().index);
             let is_due = std::mem::take(&mut state.compaction.is_due);

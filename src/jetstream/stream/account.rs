@@ -74,8 +74,9 @@ impl JsAccount {
         self.node.upgrade()
     }
 
-    /// Replaces the account's limits.
+    /// Replaces the account's limits, and applies the server's present default for its overhead.
     pub fn set_limits(&self, limits: AccountJetStream) {
+        self.overhead.configure(&limits, &self.ctx.options.load());
         self.limits.store(Arc::new(limits));
         if let Some(node) = self.node() {
             node.route_traffic(self);

@@ -73,6 +73,15 @@ fn accounts(assets: &Assets, text: &mut Text) {
         let (changes, infos) = a.account.requests.waiting();
         changes + infos
     });
+    let help = "An account's budget for its overhead; absent without one.";
+    t.gauge("nats_jetstream_account_overhead_limit_bytes", help, |a| a.account.overhead.limit());
+    let mut kinds = Rows::new();
+    for (labels, a) in &rows {
+        let usage = a.account.overhead.usage();
+        kinds.extend(usage.map(|(kind, bytes)| (labels.with(&[("kind", kind)]), bytes)));
+    }
+    let help = "Memory that an account takes beside its messages.";
+    text.table(&kinds).gauge("nats_jetstream_account_overhead_bytes", help, |bytes| *bytes);
 }
 
 /// A limit's value; none for one that is not set.

@@ -1,5 +1,6 @@
 //! What an account makes JetStream hold or do counts against limits.
 
+mod budget;
 mod configs;
 mod consumer_costs;
 mod consumers;

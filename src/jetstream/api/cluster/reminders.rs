@@ -13,7 +13,7 @@ use super::responder::is_info;
 use crate::base::sorted::SortedMap;
 use crate::base::{Mono, json};
 use crate::jetstream::api::{AGAIN, Call, Outcome, Place, Role, Route, respond, resume};
-use crate::jetstream::common::request::{Lane, Request};
+use crate::jetstream::common::request::{ApiLane, Request};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::JsAccount;
@@ -51,7 +51,7 @@ struct Ignored {
     account: Weak<JsAccount>,
     account_id: u32,
     request: Request,
-    lane: Lane,
+    lane: ApiLane,
     group: Weak<Group>,
     /// The group's term at that time.
     term: u64,
@@ -106,7 +106,7 @@ impl IgnoredRequests {
     /// since it may get both kinds of reminders.
     fn take(&mut self, request: &Ignored) -> bool {
         let at = self.all.iter().rposition(|one| one.id == request.id);
-        request.lane == Lane::Info || at.and_then(|at| self.remove(at)).is_some()
+        request.lane == ApiLane::Info || at.and_then(|at| self.remove(at)).is_some()
     }
 }
 
@@ -119,7 +119,7 @@ impl ClusterApi {
         &self,
         call: &Call<'_>,
         route: &Route,
-        lane: Lane,
+        lane: ApiLane,
     ) -> Result<Role, Outcome> {
         let role = self.role(call, route.place);
         let Some(id) = id(call.request).filter(|_| !call.request.is_recalled) else { return role };
@@ -130,7 +130,7 @@ impl ClusterApi {
             call.ceded.borrow_mut().get_or_insert(ceded);
             // A change that began now might end after the transfer, without an answer. A further
             // step-down joins the hand-over.
-            let waits = lane == Lane::Change && !route.kind.ends_with("stepdown");
+            let waits = lane == ApiLane::Change && !route.kind.ends_with("stepdown");
             if role.is_ok() && waits && self.all_take_reminders(group) {
                 return Err(Outcome::Again);
             }
@@ -157,7 +157,7 @@ impl ClusterApi {
         &self,
         call: &Call<'_>,
         route: &Route,
-        lane: Lane,
+        lane: ApiLane,
     ) -> bool {
         let group = self.responsible_group(call, route.place, lane);
         let is_ignored = !group.iter().chain(self.node.meta_group()).any(|it| it.may_be_syncing())
@@ -170,7 +170,7 @@ impl ClusterApi {
         is_ignored
     }
 
-    fn keep_ignored(&self, call: &Call<'_>, id: &str, group: &Arc<Group>, lane: Lane) {
+    fn keep_ignored(&self, call: &Call<'_>, id: &str, group: &Arc<Group>, lane: ApiLane) {
         let ignored = Ignored {
             id: id.to_owned(),
             account: Arc::downgrade(call.account),
@@ -185,7 +185,12 @@ impl ClusterApi {
     }
 
     /// This server's member of the group whose leader handles a request.
-    fn responsible_group(&self, call: &Call<'_>, place: Place, lane: Lane) -> Option<Arc<Group>> {
+    fn responsible_group(
+        &self,
+        call: &Call<'_>,
+        place: Place,
+        lane: ApiLane,
+    ) -> Option<Arc<Group>> {
         let meta = || self.node.meta_group().cloned();
         let stream = |at| call.account.stream(&call.name(at)).ok();
         let own = match place {
@@ -198,7 +203,7 @@ impl ClusterApi {
             }
         };
         // The meta leader answers "not found".
-        own.or_else(|| meta().filter(|_| lane == Lane::Info))
+        own.or_else(|| meta().filter(|_| lane == ApiLane::Info))
     }
 
     /// Whether no member is one of upstream's servers, which list no extensions.
@@ -257,7 +262,7 @@ impl ClusterApi {
 
     fn is_addressed(&self, reminder: &Reminder, ignored: &Ignored) -> bool {
         let Some((name, term)) = &reminder.ceded else {
-            return ignored.lane == Lane::Info && !self.node.is_meta_leader();
+            return ignored.lane == ApiLane::Info && !self.node.is_meta_leader();
         };
         // Only the sender has led since the request was ignored, so nobody has handled it.
         let group = ignored.group.upgrade().filter(|group| group.name == *name);

@@ -6,9 +6,10 @@ use super::{Replica, Update};
 use crate::base::disk::DiskUse;
 use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
+use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::{self, PeerInfo};
-use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
+use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
@@ -348,9 +349,9 @@ impl Owner for Replica {
         Box::pin(async { _ = self.drain_requests(hand_over).await })
     }
 
-    fn log_memory(&self) -> Option<LogMemory> {
+    fn log_memory(&self) -> Option<Charge> {
         let account = self.consumer.upgrade()?.stream.upgrade()?.account.upgrade()?;
-        LogMemory::of(&account)
+        Some(account.overhead.charge(Kind::Logs))
     }
 
     fn log_max(&self) -> (u64, u64) {

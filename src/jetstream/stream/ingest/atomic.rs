@@ -16,6 +16,8 @@ use crate::base::limits::LONG_STEP_BYTES;
 use crate::base::long_step::{self, BYTES_PER_UNIT, UNITS_PER_LOOK};
 use crate::base::sorted::SortedMap;
 use crate::base::text;
+use crate::jetstream::common::account::AccountContext;
+use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::wire::headers;
@@ -32,6 +34,7 @@ pub struct Batches(pub(super) SortedMap<Vec<u8>, Batch>);
 pub struct Batch {
     messages: MessageBuffer,
     slot: Slot,
+    charge: Charge,
     /// When an idle batch is abandoned, in nanoseconds since the Unix epoch.
     pub(super) ends_ns: i64,
 }
@@ -70,6 +73,21 @@ enum Commit {
     Here,
     /// The previous message was the last one (`eob`).
     Before,
+}
+
+/// Counts more bytes of a batch against its account and the server.
+fn grow(
+    slot: &mut Slot,
+    charge: &mut Charge,
+    bytes: usize,
+    account: &AccountContext,
+) -> Result<(), ApiError> {
+    if slot.grow(bytes, charge)? {
+        return Ok(());
+    }
+    let (error, why) =
+        (errors::ACCOUNT_RESOURCES_EXCEEDED, account.overhead_refusal(Kind::Batches));
+    Err(ApiError { description: format!("{}: {why}", error.description).into(), ..error })
 }
 
 impl Turn<'_> {
@@ -159,7 +177,9 @@ impl Turn<'_> {
         }
         if commit != Commit::Before {
             let message = Incoming { reply: b"", headers: &block, ..*message };
-            if let Err(error) = batch.slot.grow(message.len(), self.account.storage_max(config)) {
+            if let Err(error) =
+                grow(&mut batch.slot, &mut batch.charge, message.len(), self.account)
+            {
                 self.abandon(id, Abandoned::Large);
                 return Err(error);
             }
@@ -173,10 +193,12 @@ impl Turn<'_> {
     fn open_atomic(&mut self, id: &[u8]) -> Result<(), ApiError> {
         let (of_stream, of_server) = self.batch_limits().atomic;
         let open = &mut self.ingest.atomic.0;
-        let (account, server) = (&self.account.held.atomic, &self.stream.ctx.atomic);
+        let (account, server) = (&self.account.counts.atomic, &self.stream.ctx.atomic);
         let slot = Slot::open(account, server, of_server).filter(|_| open.len() < of_stream);
         let slot = slot.ok_or(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)?;
-        let batch = Batch { messages: MessageBuffer::default(), slot, ends_ns: self.now_ns };
+        let charge = self.account.overhead.charge(Kind::Batches);
+        let batch =
+            Batch { messages: MessageBuffer::default(), slot, charge, ends_ns: self.now_ns };
         open.insert(id.to_vec(), batch);
         Ok(())
     }
@@ -201,8 +223,7 @@ impl Turn<'_> {
         reply: &[u8],
         commit: Commit,
     ) -> Result<(), ApiError> {
-        let Batch { messages, mut slot, .. } = batch;
-        let account_max = self.account.storage_max(&self.rules.config);
+        let Batch { messages, mut slot, mut charge, .. } = batch;
         let mut staged = Staged::default();
         let mut all = Vec::with_capacity(messages.len());
         for message in messages.iter() {
@@ -218,7 +239,7 @@ impl Turn<'_> {
             let added = checked.bytes().saturating_sub(message.len());
             if added > 0 {
                 long_step::count(added / BYTES_PER_UNIT);
-                slot.grow(added, account_max)?;
+                grow(&mut slot, &mut charge, added, self.account)?;
             }
             all.push(checked);
         }

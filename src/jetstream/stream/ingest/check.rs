@@ -6,7 +6,8 @@
 use super::Turn;
 use super::counters::{Counter, Integer};
 use super::directives::{Directives, given, sequence};
-use crate::base::limits::{MAX_REPLICATED_BYTES, RESERVED_ID_BYTES};
+use crate::base::limits::MAX_REPLICATED_BYTES;
+use crate::jetstream::common::overhead::Kind;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::bounds;
 use crate::model::StorageType;
@@ -390,16 +391,13 @@ impl Turn<'_> {
     /// Checks that the account may remember another message id. Ids outlast their messages, so no
     /// limit of the stream bounds them.
     fn check_id_room(&self) -> Result<(), ApiError> {
-        let (held, config) = (self.account.held.ids.bytes(), &self.rules.config);
-        let is_full = held >= RESERVED_ID_BYTES
-            && config.duplicate_window.0 > 0
-            && held >= self.account.storage_max(config);
-        match is_full {
-            true => Err(errors::stream_store_failed(
-                "message ids exceed the account's storage limit, shorten the duplicate window",
-            )),
-            false => Ok(()),
+        if self.refuses_ids && self.rules.config.duplicate_window.0 > 0 {
+            let why = self.account.overhead_refusal(Kind::Ids);
+            return Err(errors::stream_store_failed(format_args!(
+                "{why}, shorten the duplicate window"
+            )));
         }
+        Ok(())
     }
 
     /// Checks that the subject has messages already, or that the account has memory for another.
@@ -407,9 +405,7 @@ impl Turn<'_> {
         match self.refuses_subjects
             && self.store.subjects_totals(Filter::Literal(subject)).is_empty()
         {
-            true => {
-                Err(errors::stream_store_failed("subjects exceed the account's storage limits"))
-            }
+            true => Err(errors::stream_store_failed(self.account.overhead_refusal(Kind::Subjects))),
             false => Ok(()),
         }
     }

@@ -206,7 +206,7 @@ impl Turn<'_> {
     fn open_fast(&mut self, position: &BatchPosition) -> Result<&mut Batch, ApiError> {
         let (of_stream, of_server) = self.batch_limits().fast;
         let open = &mut self.ingest.fast.0;
-        let (account, server) = (&self.account.held.fast, &self.stream.ctx.fast);
+        let (account, server) = (&self.account.counts.fast, &self.stream.ctx.fast);
         let slot = Slot::open(account, server, of_server).filter(|_| open.len() < of_stream);
         let slot = slot.ok_or(errors::BATCH_PUBLISH_TOO_MANY_INFLIGHT)?;
         // A lone batch gets the window that it asks for; further ones start small.

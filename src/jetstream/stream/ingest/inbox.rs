@@ -5,9 +5,10 @@
 
 use super::Incoming;
 use crate::base::lock::{Mutex, Rank};
-use crate::base::tally::{Held, Tally};
 use crate::base::{Clock, Mono};
 use crate::broker::Arrival;
+use crate::jetstream::common::account::AccountContext;
+use crate::jetstream::common::overhead::{Charge, Kind, Overhead};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -74,17 +75,16 @@ pub struct QueueLimits {
     pub messages: usize,
     /// The most bytes in one queue.
     pub bytes: usize,
-    /// What all queues of the account hold.
-    pub account: Arc<Tally>,
-    /// The most bytes in those.
-    pub account_bytes: usize,
+    /// The account's budget, and what the queue counts as there.
+    pub(crate) overhead: Arc<Overhead>,
+    pub(crate) kind: Kind,
 }
 
 /// Messages that wait for a stream. They count against its account until they are dropped.
 #[derive(Debug, Default)]
 pub struct Queued {
     messages: MessageBuffer,
-    held: Option<Held>,
+    charge: Option<Charge>,
     /// When the first one arrived.
     pub arrived: Mono,
 }
@@ -99,7 +99,7 @@ impl Queued {
         messages: impl IntoIterator<Item = Incoming<'a>>,
         limits: &QueueLimits,
     ) -> usize {
-        let room = limits.account_bytes.saturating_sub(limits.account.bytes());
+        let room = limits.overhead.room(limits.kind);
         let (own, mut added, mut grown) = (&mut self.messages, 0, 0);
         for message in messages {
             let more = grown + message.len() + Self::OVERHEAD;
@@ -112,8 +112,16 @@ impl Queued {
             own.push(&message);
             (added, grown) = (added + 1, more);
         }
-        self.held.get_or_insert_with(|| limits.account.hold()).grow(grown);
+        self.charge.get_or_insert_with(|| limits.overhead.charge(limits.kind)).add(grown);
         added
+    }
+}
+
+/// Warns if the account's budget, and not only the stream's queue, has no room for a refused message.
+#[cold]
+pub(super) fn warn_if_over_budget(account: &AccountContext, refused: &Incoming<'_>) {
+    if account.overhead.room(Kind::Queued) < refused.len() + Queued::OVERHEAD {
+        account.warn_of_overhead(Kind::Queued);
     }
 }
 

@@ -64,15 +64,15 @@ use super::removals::Removals;
 use super::{JsAccount, State, Store, Stream};
 use crate::base::call::Call;
 use crate::base::disk::DiskUse;
-use crate::base::limits::{MAX_QUEUED_BYTES, RESERVED_QUEUES, RESERVED_SUBJECT_BYTES};
+use crate::base::tally::Held;
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Acknowledger, Arrival, Hears, Post, Posts, Service};
 use crate::jetstream::common::footprint::Footprint;
+use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::common::policy::Policy;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group;
-use crate::jetstream::held::Held;
 use crate::model::{StorageType, StreamConfig};
 use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
 use crate::wire::mqtt::domain::{self, Intake};
@@ -100,8 +100,8 @@ const TOGETHER: usize = 64;
 pub(super) const SLOW_TURN: Duration = Duration::from_millis(5);
 /// The clock is read at one in this many messages, and at each that may be slow.
 const TIMED_EVERY: usize = 32;
-/// The default limits on a stream's buffered messages and bytes.
-const WAITING_MAX: (usize, usize) = (100_000, 128 << 20);
+/// The default limit on a stream's buffered messages.
+const WAITING_MAX: usize = 100_000;
 
 /// A message that was published to the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,9 +132,9 @@ pub struct IngestState {
     rng: Rng,
     ids: Ids,
     /// What the ids count against the account.
-    ids_held: Held,
+    ids_held: Charge,
     /// The same for the store's subjects, and for the messages in flight.
-    subjects_held: Held,
+    subjects_held: Charge,
     proposed_held: Held,
     footprint: Footprint,
     /// Id of the last message; empty if it had none.
@@ -171,7 +171,8 @@ struct Turn<'a> {
     bytes_before: u64,
     /// What the account's other streams had in flight then.
     proposed_by_others: u64,
-    /// The account had no memory for further subjects then.
+    /// The account had no memory for further ids or subjects of this stream then.
+    refuses_ids: bool,
     refuses_subjects: bool,
     /// The turn has changed the store.
     is_changed: bool,
@@ -310,22 +311,21 @@ impl Stream {
     /// The limits on buffered messages and bytes.
     pub(super) fn queue_limits(&self, account: &JsAccount) -> QueueLimits {
         let options = self.ctx.options.load();
-        let or = |limit: i64, default| {
-            usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(default)
-        };
-        let bytes = or(options.stream_max_buffered_size, WAITING_MAX.1);
-        let storage = account.storage_max(&self.config.load()).min(MAX_QUEUED_BYTES);
+        let messages = usize::try_from(options.stream_max_buffered_msgs).ok();
         QueueLimits {
-            messages: or(options.stream_max_buffered_msgs, WAITING_MAX.0),
-            bytes,
-            account: account.held.queued.clone(),
-            account_bytes: bytes.saturating_mul(RESERVED_QUEUES).max(storage),
+            messages: messages.filter(|max| *max > 0).unwrap_or(WAITING_MAX),
+            bytes: options.queue_bytes(),
+            overhead: account.overhead.clone(),
+            kind: Kind::Queued,
         }
     }
 
     #[cold]
     fn refuse_full(&self, arrivals: &[Arrival<'_>], posts: &mut Posts) {
         let Some(account) = self.account.upgrade() else { return };
+        if let Some(first) = arrivals.first() {
+            inbox::warn_if_over_budget(&account, &Incoming::new(first));
+        }
         let answer = answers::Acks::new(&self.name, "").refusal(&errors::STREAM_TOO_MANY_REQUESTS);
         for arrival in arrivals.iter().filter(|arrival| !arrival.reply.is_empty()) {
             posts.post_unmapped(&Post {
@@ -395,8 +395,8 @@ impl Stream {
             let rules = ingest.rules(self);
             // Before the room, so that messages that are stored in between are not missed.
             let proposed_by_others = ingest.proposed_held.of_others() as u64;
-            let refuses_subjects = is_file
-                && account.exceeds_overhead(ingest.subjects_held.of_all(), RESERVED_SUBJECT_BYTES);
+            let refuses_ids = ingest.ids_held.bytes() > 0 && ingest.ids_held.has_had_its_share();
+            let refuses_subjects = is_file && ingest.subjects_held.has_had_its_share();
             let (room, bytes_before) =
                 (account.unchecked_room(&self.config.load()), store.get().bytes());
             readers.begin(store.get(), removals);
@@ -413,6 +413,7 @@ impl Stream {
                 room,
                 bytes_before,
                 proposed_by_others,
+                refuses_ids,
                 refuses_subjects,
                 is_changed: false,
                 is_logged: false,
@@ -507,11 +508,11 @@ impl IngestState {
             limiter: Limiter::of(&config, None),
             rules: Arc::new(Rules::new(ctx, config)),
             ids: Ids::new(&mut rng),
-            ids_held: account.held.ids.hold(),
-            subjects_held: account.held.subjects.hold(),
+            ids_held: account.overhead.charge(Kind::Ids),
+            subjects_held: account.overhead.charge(Kind::Subjects),
             proposed_held: match store.kind() {
-                StorageType::File => account.held.proposed_to_files.hold(),
-                StorageType::Memory => account.held.proposed_to_memory.hold(),
+                StorageType::File => account.counts.proposed_to_files.hold(),
+                StorageType::Memory => account.counts.proposed_to_memory.hold(),
             },
             footprint: ctx.memory.part(),
             rng,

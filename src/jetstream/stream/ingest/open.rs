@@ -1,9 +1,10 @@
 //! How many batches may be open, how large they may be, and for how long.
 
-use crate::base::limits::{MAX_OPEN_BATCH_BYTES, RESERVED_BATCH_BYTES, RESERVED_BATCHES};
+use crate::base::limits::{MAX_OPEN_BATCH_BYTES, RESERVED_BATCHES};
+use crate::base::tally::{Held, Tally};
 use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::common::overhead::Charge;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::held::{Held, Tally};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,37 +45,33 @@ impl Limits {
     }
 }
 
-/// An open batch's share of the limits of its account and of the server; released on drop.
+/// An open batch's place among those of its account and of the server; released on drop.
 ///
-/// Each account has a small reserve that does not depend on the server's limits, since another
-/// account can use those up.
+/// Each account has a few places whatever the server's limit is, since another account can use that up.
 #[derive(Debug)]
 pub struct Slot {
-    of_account: Held,
+    _of_account: Held,
     of_server: Held,
 }
 
 impl Slot {
     /// Opens a batch, unless the server has `max` of its kind.
     pub fn open(account: &Arc<Tally>, server: &Arc<Tally>, max: usize) -> Option<Self> {
-        let slot = Self { of_account: account.hold(), of_server: server.hold() };
+        let slot = Self { _of_account: account.hold(), of_server: server.hold() };
         (server.holders() <= max || account.holders() <= RESERVED_BATCHES.min(max)).then_some(slot)
     }
 
-    /// Adds bytes to the batch. The account's batches may have `account_max` together.
+    /// Adds bytes to the batch, and to its `charge`. Returns whether its account has room for them.
     ///
     /// # Errors
-    /// If that exceeds a limit.
-    pub fn grow(&mut self, bytes: usize, account_max: usize) -> Result<(), ApiError> {
-        let (of_account, of_server) = (self.of_account.grow(bytes), self.of_server.grow(bytes));
-        if of_account <= RESERVED_BATCH_BYTES {
-            Ok(())
-        } else if of_account > account_max {
-            Err(errors::ACCOUNT_RESOURCES_EXCEEDED)
-        } else if of_server > MAX_OPEN_BATCH_BYTES {
-            Err(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)
-        } else {
-            Ok(())
+    /// If the server has none. An account's floor does not depend on that.
+    pub fn grow(&mut self, bytes: usize, charge: &mut Charge) -> Result<bool, ApiError> {
+        if !charge.try_reserve(bytes) {
+            return Ok(false);
+        }
+        match self.of_server.grow(bytes) <= MAX_OPEN_BATCH_BYTES || charge.is_within_floor() {
+            true => Ok(true),
+            false => Err(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT),
         }
     }
 }
@@ -82,16 +79,23 @@ impl Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::accounts::AccountJetStream;
+    use crate::jetstream::common::overhead::{Kind, Overhead};
 
     #[test]
     fn an_account_keeps_its_reserve_when_the_server_is_full() {
         let [greedy, modest, server] = std::array::from_fn(|_| Arc::new(Tally::default()));
+        let [mut of_greedy, mut of_modest] = std::array::from_fn(|_| {
+            let overhead = Arc::new(Overhead::default());
+            overhead.configure(&AccountJetStream::default(), &JetStreamOptions::default());
+            overhead.charge(Kind::Batches)
+        });
         let mut first = Slot::open(&greedy, &server, 1).unwrap();
         assert!(Slot::open(&greedy, &server, 1).is_none());
-        assert_eq!(first.grow(MAX_OPEN_BATCH_BYTES, usize::MAX), Ok(()));
-        assert!(first.grow(1, usize::MAX).is_err());
+        assert_eq!(first.grow(MAX_OPEN_BATCH_BYTES, &mut of_greedy), Ok(true));
+        assert!(first.grow(1, &mut of_greedy).is_err());
         let mut second = Slot::open(&modest, &server, 1).unwrap();
-        assert_eq!(second.grow(RESERVED_BATCH_BYTES, usize::MAX), Ok(()));
-        assert!(second.grow(1, usize::MAX).is_err());
+        assert_eq!(second.grow(16 << 20, &mut of_modest), Ok(true));
+        assert!(second.grow(1, &mut of_modest).is_err());
     }
 }

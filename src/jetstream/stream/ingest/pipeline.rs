@@ -9,7 +9,7 @@ use super::check::Checked;
 use super::committed::{OpenBatch, Pace};
 use super::counters::Counter;
 use super::directives::{Directives, given};
-use super::inbox::{QueueLimits, Queued};
+use super::inbox::{QueueLimits, Queued, warn_if_over_budget};
 use super::timers::Task;
 use super::{HOLD, Incoming, IngestState, Turn};
 use crate::base::Mono;
@@ -452,6 +452,7 @@ impl Turn<'_> {
         let (arrived, limits) = (self.arrived, self.stream.queue_limits(self.account));
         let pipeline = self.ingest.pipeline.as_mut();
         if !pipeline.is_some_and(|it| it.waiting.push(message, arrived, limits)) {
+            warn_if_over_budget(self.account, message);
             self.refuse(message.reply, &errors::STREAM_TOO_MANY_REQUESTS);
         }
         true

@@ -7,7 +7,7 @@ use crate::base::Mono;
 use crate::base::disk::DiskUse;
 use crate::base::text::go_duration;
 use crate::broker::{Endpoint, Posts};
-use crate::jetstream::deadlines::{HORIZON, Lane, Timed};
+use crate::jetstream::deadlines::{HORIZON, Timed, TimerLane};
 use crate::store::stream::Effects;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -102,8 +102,8 @@ impl Timed for Stream {
         Stream::disk_use(self)
     }
 
-    fn lane(&self) -> Option<Lane> {
-        Some(Lane::Assets(self.account.upgrade()?.account.id))
+    fn lane(&self) -> Option<TimerLane> {
+        Some(TimerLane::Assets(self.account.upgrade()?.account.id))
     }
 
     fn publisher(&self) -> Arc<Endpoint> {

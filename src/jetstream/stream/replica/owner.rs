@@ -2,8 +2,9 @@
 
 use super::Replica;
 use crate::broker::{Posts, service};
+use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::events;
-use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, LogMemory, Owner};
+use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
 use crate::jetstream::stream::ingest::{Applied, Lookup, Pace, delivered};
 use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::{AppendEntry, PeerId};
@@ -304,9 +305,9 @@ impl Owner for Replica {
         Box::pin(async { _ = self.drain_messages(hand_over).await })
     }
 
-    fn log_memory(&self) -> Option<LogMemory> {
+    fn log_memory(&self) -> Option<Charge> {
         let account = self.stream.upgrade()?.account.upgrade()?;
-        LogMemory::of(&account)
+        Some(account.overhead.charge(Kind::Logs))
     }
 
     fn log_max(&self) -> (u64, u64) {

@@ -36,9 +36,11 @@ pub trait Admission {
     }
 
     /// Notes how many more bytes the archive has in consumers, indexes and gaps than in messages.
-    /// Returns those of all restores that share the limit.
-    fn hold_overhead(&mut self, bytes: u64) -> u64 {
-        bytes
+    ///
+    /// # Errors
+    /// Why there is no room for them.
+    fn hold_overhead(&mut self, _bytes: u64) -> Result<(), String> {
+        Ok(())
     }
 
     /// Checks a consumer, and completes its configuration.
@@ -69,7 +71,7 @@ impl<A: Admission> Admission for &mut A {
         A::reserve(self, bytes)
     }
 
-    fn hold_overhead(&mut self, bytes: u64) -> u64 {
+    fn hold_overhead(&mut self, bytes: u64) -> Result<(), String> {
         A::hold_overhead(self, bytes)
     }
 
@@ -110,10 +112,12 @@ impl<'a> Meter<'a> {
     pub fn add_overhead(&mut self, bytes: u64) -> Result<(), RestoreError> {
         self.overhead = self.overhead.saturating_add(bytes);
         let own = self.overhead.saturating_sub(self.bytes);
-        if own > RESTORE_OVERHEAD_MAX || self.admission.hold_overhead(own) > RESTORE_OVERHEAD_MAX {
-            return Err(RestoreError::Overhead);
+        if own > RESTORE_OVERHEAD_MAX {
+            let why = format!("they take more than {RESTORE_OVERHEAD_MAX} bytes");
+            return Err(RestoreError::Overhead(why));
         }
-        self.reserve()
+        self.reserve()?;
+        self.admission.hold_overhead(own).map_err(RestoreError::Overhead)
     }
 
     /// Counts missing sequences between two messages. A block has a bit for each; after many, the

@@ -101,8 +101,8 @@ pub enum RestoreError {
     #[error("message sequence {0} has {1}")]
     Message(u64, &'static str),
     /// Consumers, indexes and gaps are out of proportion to the messages.
-    #[error("the archive has too many consumers or deleted sequences for its messages")]
-    Overhead,
+    #[error("the archive has too many consumers or deleted sequences for its messages: {0}")]
+    Overhead(String),
     /// A different entry was expected at this position.
     #[error("expected {expected}, found {found:?}")]
     Unexpected {

@@ -2,8 +2,9 @@
 
 use super::{Origin, Phase, State};
 use crate::base::Mono;
-use crate::base::limits::{SOURCE_BACKLOG_MAX, SOURCES_BACKLOG_MAX, SOURCES_EARLY_MAX};
+use crate::base::limits::SOURCE_BACKLOG_MAX;
 use crate::broker::{Posts, service};
+use crate::jetstream::common::overhead::Kind;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::ingest::{
     Incoming, MessageBuffer, QueueLimits, SLOW_TURN, Sourced, delivered,
@@ -43,13 +44,12 @@ impl Origin {
         let Some(account) = self.stream.upgrade().and_then(|it| it.account.upgrade()) else {
             return;
         };
-        let all = &account.held.early;
-        let (early, held) =
-            state.early.get_or_insert_with(|| (MessageBuffer::default(), all.hold()));
+        let empty = || (MessageBuffer::default(), account.overhead.charge(Kind::Early));
+        let (early, charge) = state.early.get_or_insert_with(empty);
         for message in messages {
-            if early.bytes() < EARLY_MAX && all.bytes() < SOURCES_EARLY_MAX {
+            if early.bytes() < EARLY_MAX && !charge.is_full() {
                 early.push(&message);
-                held.set(early.bytes());
+                charge.set(early.bytes());
             }
         }
     }
@@ -166,8 +166,8 @@ impl Origin {
             let limits = QueueLimits {
                 messages: usize::MAX,
                 bytes: SOURCE_BACKLOG_MAX,
-                account: account.held.backlogs.clone(),
-                account_bytes: SOURCES_BACKLOG_MAX,
+                overhead: account.overhead.clone(),
+                kind: Kind::Backlogs,
             };
             backlog.add(messages.skip(handled), &limits);
         }

@@ -12,14 +12,14 @@ use super::request::{Features, SILENCE, Start, reach, reply_tokens};
 use crate::base::disk::DiskUse;
 use crate::base::limits::{SOURCE_SPACING, SOURCES_AT_ONCE};
 use crate::base::lock::{Mutex, Rank};
-use crate::base::tally::Held;
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{
     Account, Arrival, Endpoint, Hears, Post, Posts, Service, Subscription, service,
 };
+use crate::jetstream::common::overhead::Charge;
 use crate::jetstream::context::Context;
-use crate::jetstream::deadlines::{Lane, Timed};
+use crate::jetstream::deadlines::{Timed, TimerLane};
 use crate::jetstream::errors::ApiError;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::ingest::{Incoming, MessageBuffer};
@@ -76,7 +76,7 @@ pub(super) struct State {
     identity: String,
     /// Messages that arrived before the API response. Storing them needs the stream identity from
     /// that response.
-    early: Option<(MessageBuffer, Held)>,
+    early: Option<(MessageBuffer, Charge)>,
     /// Set while a task handles the deliveries, because some have outlasted a turn.
     backlog: Option<Box<Backlog>>,
     /// The features that the next request asks for.
@@ -434,8 +434,8 @@ impl Timed for Origin {
         Service::disk_use(self)
     }
 
-    fn lane(&self) -> Option<Lane> {
-        Some(Lane::Assets(self.account.id))
+    fn lane(&self) -> Option<TimerLane> {
+        Some(TimerLane::Assets(self.account.id))
     }
 
     fn publisher(&self) -> Arc<Endpoint> {
