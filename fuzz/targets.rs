@@ -1,11 +1,14 @@
 //! What the fuzzers do with the bytes they are given. `fuzz_targets/` hands them in from
 //! libFuzzer, `tests/fuzz_regressions.rs` from the corpus and from a seeded generator.
 
+#[path = "certificates.rs"]
+pub mod certificates;
 #[path = "mqtt.rs"]
 mod mqtt;
 #[path = "wal.rs"]
 mod wal;
 
+pub use certificates::{chain, ocsp, x509};
 pub use mqtt::mqtt;
 pub use wal::wal;
 
@@ -70,6 +73,9 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("raft", raft),
     ("mqtt", mqtt),
     ("wal", wal),
+    ("x509", x509),
+    ("chain", chain),
+    ("ocsp", ocsp),
 ];
 
 /// The client parser: the same bytes in pieces give the same operations. The first byte chooses

@@ -6,7 +6,9 @@ mod target;
 
 use crate::base::Env;
 use crate::base::fs::reason;
-use crate::base::limits::{COMPATIBLE_VERSION, WEB_REDIRECTS_MAX, WEB_RESPONSE_MAX};
+use crate::base::limits::{
+    COMPATIBLE_VERSION, WEB_HEADERS_MAX, WEB_REDIRECTS_MAX, WEB_RESPONSE_MAX,
+};
 use crate::config::Url;
 use crate::tls::session::TlsSession;
 use crate::tls::{ClientTls, TlsOptions, Transport};
@@ -210,6 +212,7 @@ async fn exchange(
     let mut http = hyper::client::conn::http1::Builder::new();
     // Go's client takes these forms, too.
     http.title_case_headers(true)
+        .max_headers(WEB_HEADERS_MAX)
         .allow_obsolete_multiline_headers_in_responses(true)
         .allow_spaces_after_header_name_in_responses(true);
     let (mut sender, connection) = http.handshake(TokioIo::new(transport)).await?;

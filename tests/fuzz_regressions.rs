@@ -225,6 +225,35 @@ fn wal() {
     run("wal");
 }
 
+#[test]
+fn x509() {
+    run("x509");
+}
+
+#[test]
+fn chain() {
+    run("chain");
+}
+
+#[test]
+fn ocsp() {
+    run("ocsp");
+}
+
+/// Otherwise the damage would never reach what lies behind a signature.
+#[test]
+fn the_seeds_of_certificates_are_accepted() {
+    use targets::certificates::{has_answer, has_path, read_names};
+    let accepts: [fn(&[u8]) -> bool; 3] = [read_names, has_path, has_answer];
+    for (name, accepts) in ["x509", "chain", "ocsp"].into_iter().zip(accepts) {
+        for entry in std::fs::read_dir(root().join("corpus").join(name)).unwrap() {
+            let path = entry.unwrap().path();
+            let is_valid = path.file_name().unwrap().to_string_lossy().starts_with("valid_");
+            assert!(!is_valid || accepts(&std::fs::read(&path).unwrap()), "{path:?}");
+        }
+    }
+}
+
 fn root() -> PathBuf {
     nats_testkit::root().join("fuzz")
 }

@@ -47,7 +47,7 @@ enum Client {
 fn readme() {
     // The first command of README uses the default port.
     let page = read("README.md");
-    run(&page.replace("nats-server -js", "nats-server -a 127.0.0.1 -p 4222 -js"), None);
+    run(&page.replace("nats-server -js", "nats-server -p 4222 -js"), None);
 }
 
 #[test]

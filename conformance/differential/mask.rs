@@ -56,6 +56,8 @@ static LOG: LazyLock<Vec<Mask>> = LazyLock::new(|| {
         // What only this server says (`implementation` in docs/deviations.md).
         (r"(?m)^.*\[.*INF.*\]   Server:   nats-server-rs .*\n", ""),
         (r"Only in nats-server-rs:\n(    .*\n)+\n", ""),
+        // `hints-in-errors` there.
+        (r"(?m) \(hint: .*\)$", ""),
         (r"(Git:      |Go build: ).*", "$1<build>"),
         (r"((?:Name|ID): +)N[A-Z2-7]{55}", "$1<id>"),
         (r"(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", "<time> "),

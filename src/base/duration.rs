@@ -4,6 +4,8 @@ use super::text::go_duration;
 use std::fmt::{self, Write};
 use std::time::Duration;
 
+const HOUR_NS: u64 = 3_600 * 1_000_000_000;
+
 /// A Go `time.Duration`: signed nanoseconds.
 #[derive(
     Clone,
@@ -40,6 +42,16 @@ impl GoDuration {
 
     /// Parses `1h2m3.5s`; errors have Go's text.
     pub fn parse(text: &str) -> Result<Self, String> {
+        Self::parse_in(text, unit_ns)
+    }
+
+    /// Like [`GoDuration::parse`], and `d` is 24 hours. Only for the configuration: texts in streams
+    /// and requests must mean the same to upstream's servers.
+    pub(crate) fn parse_with_days(text: &str) -> Result<Self, String> {
+        Self::parse_in(text, |unit| if unit == "d" { Some(24 * HOUR_NS) } else { unit_ns(unit) })
+    }
+
+    fn parse_in(text: &str, unit_ns: fn(&str) -> Option<u64>) -> Result<Self, String> {
         let invalid = || format!("time: invalid duration {}", quote_bytes(text));
         let (negative, mut rest) = match text.as_bytes().first() {
             Some(b'-') => (true, &text[1..]),
@@ -65,7 +77,7 @@ impl GoDuration {
                 let (unit, text) = (quote_bytes(unit), quote_bytes(text));
                 format!("time: unknown unit {unit} in duration {text}")
             })?;
-            total += value * u128::from(unit_ns) / scale;
+            total += value.checked_mul(u128::from(unit_ns)).ok_or_else(invalid)? / scale;
             if value / scale > limit || total > limit {
                 return Err(invalid());
             }
@@ -119,7 +131,7 @@ fn unit_ns(unit: &str) -> Option<u64> {
         "ms" => 1_000_000,
         "s" => 1_000_000_000,
         "m" => 60 * 1_000_000_000,
-        "h" => 3_600 * 1_000_000_000,
+        "h" => HOUR_NS,
         _ => return None,
     })
 }

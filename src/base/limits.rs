@@ -80,6 +80,10 @@ pub const MISSING_EXPORTERS_WAIT: Duration = Duration::from_secs(4);
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Longest response of a resolver's web server or an OCSP responder, bytes.
 pub const WEB_RESPONSE_MAX: usize = 2 * 1024 * 1024;
+/// Most headers of such a response.
+pub(crate) const WEB_HEADERS_MAX: usize = 4096;
+/// Most bytes of the OCSP responses that are kept about peers.
+pub(crate) const OCSP_CACHE_MAX: usize = 32 * 1024 * 1024;
 /// Most redirects that a request to a web server follows.
 pub const WEB_REDIRECTS_MAX: usize = 10;
 /// Longest JWT, bytes.

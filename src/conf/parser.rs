@@ -158,7 +158,9 @@ impl<'s, 'e> Parser<'s, 'e> {
             }
             TokenKind::Include | TokenKind::IncludeIfThere => return self.include(token),
         };
-        self.put(Value::new(kind, self.pos_of(token)), token)
+        let is_number = matches!(kind, ValueKind::Integer(_) | ValueKind::Float(_));
+        let written = is_number.then(|| token.to_text().into());
+        self.put(Value { written, ..Value::new(kind, self.pos_of(token)) }, token)
     }
 
     /// Whether the current value is a password or token, which errors must not quote.

@@ -35,6 +35,8 @@ pub struct Value {
     pub used_as_variable: bool,
     /// The environment variable that it came from.
     pub environment: Option<Arc<Variable>>,
+    /// A number as it was written, with its leading zeros and its suffix.
+    pub written: Option<Arc<str>>,
 }
 
 /// An environment variable that stands for a value.
@@ -51,7 +53,14 @@ pub struct Variable {
 impl Value {
     /// A value as written at `pos`.
     pub fn new(kind: ValueKind, pos: Pos) -> Self {
-        Self { kind, pos, from_variable: false, used_as_variable: false, environment: None }
+        Self {
+            kind,
+            pos,
+            from_variable: false,
+            used_as_variable: false,
+            environment: None,
+            written: None,
+        }
     }
 }
 

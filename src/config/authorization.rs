@@ -5,7 +5,7 @@ use super::keys::{self, Role};
 use super::operator::AuthCallout;
 use super::options::Options;
 use super::publish_rate;
-use super::read::{ConfigError, Cx, Item, entries, secs};
+use super::read::{ConfigError, Cx, Item, TEXTS, entries, secs};
 use super::schema;
 use crate::auth::permissions::{Queues, split_entry};
 use crate::auth::users::{NkeyUser, Permissions, ResponsePermission, SubjectPermission, User};
@@ -20,9 +20,6 @@ use std::time::Duration;
 /// The default limits of `allow_responses`.
 const RESPONSES: ResponsePermission =
     ResponsePermission { max_msgs: 1, expires: Some(Duration::from_secs(2 * 60)) };
-
-/// Upstream's error when it continues with a block that it could not read.
-const NIL: &str = "runtime error: invalid memory address or nil pointer dereference";
 
 /// An `authorization {}` block.
 #[derive(Debug, Default)]
@@ -122,15 +119,15 @@ pub(super) fn names(options: &Options) -> SortedSet<String> {
 /// Reads a block with users, for clients, routes and gateways. Go: parseAuthorization.
 pub(super) fn block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, ConfigError> {
     use schema::Authorization as Key;
-    let map = readable(item, cx)?;
+    let map = item.map()?;
     let mut auth = Authorization::default();
     for entry in entries(map) {
         let key = Key::find(&entry.key());
         auth.has_credentials |= matches!(key, Some(Key::User | Key::Password | Key::Token));
         match key {
-            Some(Key::User) => auth.user = readable_as(entry.text(), item, cx)?,
-            Some(Key::Password) => auth.pass = readable_as(cx.secret(entry), item, cx)?,
-            Some(Key::Token) => auth.token = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::User) => auth.user = entry.word()?,
+            Some(Key::Password) => auth.pass = cx.secret(entry)?,
+            Some(Key::Token) => auth.token = cx.secret(entry)?,
             Some(Key::Users) => {
                 if let Some((nkeys, users)) = cx.check_with(|cx| users(entry, cx)) {
                     auth.users = Some(users);
@@ -143,9 +140,7 @@ pub(super) fn block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, Co
                 }
             }
             Some(Key::Timeout) => auth.timeout = timeout(entry, "authorization config", cx)?,
-            Some(Key::ProxyRequired) => {
-                auth.proxy_required = readable_as(entry.boolean(), item, cx)?;
-            }
+            Some(Key::ProxyRequired) => auth.proxy_required = entry.boolean()?,
             Some(Key::AuthCallout) => auth.callout = cx.check_with(|cx| callout(entry, cx)),
             None => cx.unknown(entry),
         }
@@ -157,27 +152,25 @@ pub(super) fn block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, Co
 /// Reads a block with users and accounts, for leaf nodes. Go: parseLeafAuthorization.
 pub(super) fn leaf_block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, ConfigError> {
     use schema::LeafAuthorization as Key;
-    let map = readable(item, cx)?;
+    let map = item.map()?;
     let mut auth = Authorization::default();
     for entry in entries(map) {
         match Key::find(&entry.key()) {
-            Some(Key::User) => auth.user = readable_as(entry.text(), item, cx)?,
-            Some(Key::Password) => auth.pass = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::User) => auth.user = entry.word()?,
+            Some(Key::Password) => auth.pass = cx.secret(entry)?,
             Some(Key::Nkey) => {
-                auth.nkey = readable_as(entry.text(), item, cx)?;
+                auth.nkey = entry.text()?;
                 if !keys::is_public(Role::User, &auth.nkey) {
                     let message = "Not a valid public nkey for leafnode authorization";
                     cx.error(entry.error(message));
                 }
             }
-            Some(Key::Account) => auth.account = readable_as(entry.text(), item, cx)?,
+            Some(Key::Account) => auth.account = entry.text()?,
             Some(Key::Users) => auth.users = cx.check_with(|cx| leaf_users(entry, cx)),
             Some(Key::Timeout) => {
                 auth.timeout = timeout(entry, "leafnode authorization config", cx)?;
             }
-            Some(Key::ProxyRequired) => {
-                auth.proxy_required = readable_as(entry.boolean(), item, cx)?;
-            }
+            Some(Key::ProxyRequired) => auth.proxy_required = entry.boolean()?,
             None => cx.unknown(entry),
         }
     }
@@ -187,13 +180,13 @@ pub(super) fn leaf_block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorizatio
 /// Reads a block with one user or a token, for WebSocket and MQTT. Go: parseSimpleAuth.
 pub(super) fn simple_block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorization, ConfigError> {
     use schema::ListenerAuthorization as Key;
-    let map = readable(item, cx)?;
+    let map = item.map()?;
     let mut auth = Authorization::default();
     for entry in entries(map) {
         match Key::find(&entry.key()) {
-            Some(Key::User) => auth.user = readable_as(entry.text(), item, cx)?,
-            Some(Key::Password) => auth.pass = readable_as(cx.secret(entry), item, cx)?,
-            Some(Key::Token) => auth.token = readable_as(cx.secret(entry), item, cx)?,
+            Some(Key::User) => auth.user = entry.word()?,
+            Some(Key::Password) => auth.pass = cx.secret(entry)?,
+            Some(Key::Token) => auth.token = cx.secret(entry)?,
             Some(Key::Timeout) => {
                 auth.timeout = match entry.kind() {
                     ValueKind::Integer(n) => secs(*n as f64),
@@ -205,24 +198,6 @@ pub(super) fn simple_block(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Authorizat
         }
     }
     Ok(auth)
-}
-
-/// The block's map.
-fn readable<'a>(item: Item<'a>, cx: &mut Cx<'_>) -> Result<&'a Map, ConfigError> {
-    readable_as(item.map(), item, cx)
-}
-
-/// Reads a value of the block. If it has the wrong type, upstream reports that, and then fails on
-/// the block that it could not read.
-fn readable_as<T>(
-    value: Result<T, ConfigError>,
-    block: Item<'_>,
-    cx: &mut Cx<'_>,
-) -> Result<T, ConfigError> {
-    value.map_err(|e| {
-        cx.error(e);
-        block.error(NIL)
-    })
 }
 
 /// Reads the time to log in. `what` names the block in errors.
@@ -299,7 +274,7 @@ fn user(map: &Map, cx: &mut Cx<'_>) -> Result<Entry, ConfigError> {
     for entry in entries(map) {
         match Key::find(&entry.key()) {
             Some(Key::Nkey) => user.nkey = entry.text()?,
-            Some(Key::User) => user.username = entry.text()?,
+            Some(Key::User) => user.username = entry.word()?,
             Some(Key::Password) => user.password = cx.secret(entry)?.into(),
             Some(Key::Permissions) => {
                 user.permissions = cx.check_with(|cx| permissions(entry, cx)).map(Arc::new);
@@ -331,9 +306,9 @@ fn leaf_users(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<User>, ConfigError>
         let mut user = User::default();
         for entry in entries(map) {
             match Key::find(&entry.key()) {
-                Some(Key::User) => user.username = cx.check(entry.text()).unwrap_or_default(),
+                Some(Key::User) => user.username = cx.check(entry.word()).unwrap_or_default(),
                 Some(Key::Password) => {
-                    user.password = cx.check(entry.text()).unwrap_or_default().into();
+                    user.password = cx.check(entry.word()).unwrap_or_default().into();
                 }
                 Some(Key::Account) => user.account = cx.check(entry.text()),
                 Some(Key::PublishRate) => user.publish_rate = cx.check(publish_rate::parse(entry)),
@@ -425,11 +400,8 @@ fn callout(item: Item<'_>, cx: &mut Cx<'_>) -> Result<AuthCallout, ConfigError> 
 
 /// Upstream prints the type of its own token here instead of the value's.
 fn callout_list(entry: Item<'_>, what: &str) -> Result<Vec<String>, ConfigError> {
-    entry
-        .array_or(|| format!("Expected {what} to be an array, got *conf.token"))?
-        .into_iter()
-        .map(Item::text)
-        .collect()
+    let wrong = |_| entry.takes(TEXTS, format!("Expected {what} to be an array, got *conf.token"));
+    entry.array().map_err(wrong)?.into_iter().map(Item::word).collect()
 }
 
 /// A `permissions {}` block. Go: parseUserPermissions.

@@ -1,16 +1,37 @@
 //! Warns about options that are valid, but probably a mistake.
 
 use super::options::Options;
-use super::read::{ConfigError, Item, entries};
-use crate::base::Env;
+use super::read::{ConfigError, Cx, Item, entries};
+use super::schema::{TOP_LEVEL, Table, Type};
 use crate::conf::{Map, Pos, ValueKind};
+
+/// The warnings about a whole configuration. `-t` prints them and succeeds; a start logs them, and
+/// a reload those that are new. Each function returns its texts, or none.
+const CAUTIONS: &[fn(&Options) -> Vec<String>] = &[
+    |options| options.noted.clone(),
+    |options| Vec::from_iter(options.open_by_mistake()),
+    wildcard_origins,
+    closed_profiler,
+];
+
+fn wildcard_origins(options: &Options) -> Vec<String> {
+    let wildcards = options.websocket.allowed_origins.iter().filter(|origin| origin.contains('*'));
+    let text =
+        |origin| format!("websocket: the origin {origin:?} matches nothing: list each origin");
+    wildcards.map(text).collect()
+}
+
+fn closed_profiler(options: &Options) -> Vec<String> {
+    let is_closed = options.prof_port != 0 && options.http_authorization.needs_tls();
+    let text =
+        "prof_port has no TLS and admits nobody: give http_authorization a password or a token";
+    Vec::from_iter(is_closed.then(|| text.to_owned()))
+}
 
 impl Options {
     /// Describes options that are probably a mistake.
     pub(crate) fn cautions(&self) -> Vec<String> {
-        // For `-t`. A start refuses this, unless its flags mend it.
-        let console = self.console.check(self).err();
-        self.noted.iter().cloned().chain(self.open_by_mistake()).chain(console).collect()
+        CAUTIONS.iter().flat_map(|caution| caution(self)).collect()
     }
 
     /// Warnings that a reload adds to those of `before`.
@@ -69,21 +90,41 @@ impl Options {
     }
 }
 
-/// Finds quoted texts that name an environment variable; the quotes prevent looking it up.
-pub(super) fn quoted_variables(env: &Env, map: &Map, noted: &mut Vec<String>) {
-    entries(map).for_each(|item| quoted_variable(env, item, noted));
+/// Finds quotes that are probably a mistake: around the name of an environment variable, and missing
+/// around a time.
+pub(super) fn note_quotes(cx: &Cx<'_>, map: &Map, noted: &mut Vec<String>) {
+    entries(map).for_each(|item| note_quotes_of(cx, item, noted));
 }
 
-fn quoted_variable(env: &Env, item: Item<'_>, noted: &mut Vec<String>) {
+/// Whether a key of this name, in any of the tables or those below them, takes a time.
+fn takes_time(tables: &[&Table], name: &str) -> bool {
+    tables.iter().flat_map(|table| table.rows).any(|row| {
+        row.types.iter().any(|kind| match kind {
+            Type::Seconds | Type::Duration => row.names.contains(&name),
+            Type::Block(table) | Type::ListOfBlocks(table) => takes_time(&[table], name),
+            _ => false,
+        })
+    })
+}
+
+fn note_quotes_of(cx: &Cx<'_>, item: Item<'_>, noted: &mut Vec<String>) {
     match item.kind() {
-        ValueKind::Map(map) => quoted_variables(env, map, noted),
+        ValueKind::Map(map) => note_quotes(cx, map, noted),
         ValueKind::Array(_) => {
-            item.elements().into_iter().for_each(|item| quoted_variable(env, item, noted));
+            item.elements().into_iter().for_each(|item| note_quotes_of(cx, item, noted));
+        }
+        ValueKind::Integer(_) => {
+            if let Some(readings) = item.unquoted_minutes()
+                && takes_time(TOP_LEVEL, &item.key())
+                && !cx.warnings.iter().any(|warning| warning.pos.as_ref() == Some(item.pos))
+            {
+                noted.push(format!("{}: {}: {readings}", item.pos, item.name));
+            }
         }
         ValueKind::String(text) if item.value.environment.is_none() => {
             let name = text.strip_prefix('$').unwrap_or_default();
             let name = name.strip_prefix('{').and_then(|n| n.strip_suffix('}')).unwrap_or(name);
-            if !name.is_empty() && env.var(name).is_some() {
+            if !name.is_empty() && cx.env.var(name).is_some() {
                 let pos = item.pos;
                 noted.push(format!(
                     "{pos}: \"{text}\" is no variable, since it is in quotes: without them it is \

@@ -241,8 +241,7 @@ pub(super) fn compression(
                     Some(Key::Mode) => compression.mode = entry.text()?,
                     Some(Key::RttThresholds) => {
                         for rtt in entry.array()? {
-                            let rtt = GoDuration::parse(rtt.string()?);
-                            let rtt = rtt.map_err(|e| entry.error(e))?;
+                            let rtt = rtt.reported_at(entry).duration("")?;
                             compression.rtt_thresholds.push(GoDuration(rtt.0.max(0)).to_std());
                         }
                     }

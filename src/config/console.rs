@@ -10,6 +10,8 @@ use std::net::IpAddr;
 pub struct ConsoleOptions {
     /// Clients may connect by WebSocket on the monitoring port.
     pub login: bool,
+    /// `login` is allowed over plain HTTP on any address.
+    pub plain_http: bool,
     /// Origins under which a proxy serves the console.
     pub allowed_origins: Vec<String>,
 }
@@ -20,19 +22,27 @@ pub(crate) fn is_loopback(host: &str) -> bool {
 }
 
 impl ConsoleOptions {
-    /// Refuses `login` where it would be easier to pass, or to overhear, than the client port.
+    /// Refuses `login` where it would be easier to pass, or to overhear, than the client port, and
+    /// origins that match nothing.
     pub(super) fn check(&self, options: &Options) -> Result<(), String> {
         let secure = options.https_port != 0;
         let host = if options.http_host.is_empty() { &options.host } else { &options.http_host };
         let needs_certificates = options.tls.as_ref().is_some_and(|tls| {
             tls.verify || tls.map || tls.check_known_urls || !tls.pinned_certs.is_empty()
         });
+        if let Some(origin) = self.allowed_origins.iter().find(|origin| origin.contains('*')) {
+            return Err(format!(
+                "console: 'allowed_origins' takes no wildcard as in {origin:?}: list each origin, \
+                 such as \"https://nats.example.com\""
+            ));
+        }
         let problem = if !self.login {
             return Ok(());
         } else if !secure && options.http_port == 0 {
-            "needs a monitoring port: set https, or http on a loopback address"
-        } else if !secure && !is_loopback(host) {
-            "would send passwords in clear text: set https, or bind http to a loopback address"
+            "needs a monitoring port: set http or https, or give the flag -m"
+        } else if !secure && !is_loopback(host) && !self.plain_http {
+            "would send passwords in clear text: set https, bind http to a loopback address, or set \
+             console { plain_http: true } in a container or behind a proxy with TLS"
         } else if needs_certificates && !(secure && options.http_authorization.verify) {
             "must ask for certificates as the client port does: set https and \
              http_authorization { verify: true }"
@@ -50,6 +60,7 @@ pub(super) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Result<ConsoleOptions, C
     cx.block(item, "console to be a map", |entry, cx| {
         match Key::find(&entry.key()) {
             Some(Key::Login) => console.login = entry.boolean()?,
+            Some(Key::PlainHttp) => console.plain_http = entry.boolean()?,
             Some(Key::AllowedOrigins) => {
                 console.allowed_origins = cx.strings("allowed origins", entry).unwrap_or_default();
             }

@@ -22,15 +22,8 @@ pub enum Command {
         /// Warnings about the configuration file, for standard error.
         warnings: Vec<Warning>,
     },
-    /// `-t`: the configuration file is valid.
-    CheckConfig {
-        /// The file's name as the user wrote it.
-        file: String,
-        /// Its digest.
-        digest: String,
-        /// Valid settings that are probably a mistake.
-        doubts: Vec<String>,
-    },
+    /// `-t`: check these options, with defaults, as a start would.
+    CheckConfig(Box<Options>),
     /// Print the version.
     PrintVersion,
     /// Print [`usage`].
@@ -60,10 +53,15 @@ impl CliError {
         Self { stderr, stdout: String::new(), code: 1 }
     }
 
-    /// The error for an invalid flag: prints the usage, and exits without a failure.
+    /// The error for an invalid flag: prints the usage.
     fn usage(message: &str) -> Self {
-        Self { stderr: format!("{message}\n"), stdout: usage(), code: 0 }
+        Self { stderr: format!("{message}\n"), stdout: usage(), code: 2 }
     }
+}
+
+/// The verdict of `-t` on a file that can be read, but that a start would refuse.
+pub(crate) fn would_not_start(file: &str, problem: &dyn std::fmt::Display) -> String {
+    format!("the server would not start with {file}: {problem}")
 }
 
 /// The text of `--help`.
@@ -150,10 +148,11 @@ enum Flag {
     MaxTracedMsgLen,
     JetStream,
     StoreDir,
+    ConsoleLogin,
 }
 
 /// All flag names, in the order of `kind`.
-const FLAGS: [(&[&str], Flag, Kind); 44] = [
+const FLAGS: [(&[&str], Flag, Kind); 45] = [
     (&["h", "help"], Flag::Help, Kind::Bool),
     (&["help_tls"], Flag::HelpTls, Kind::Bool),
     (&["v", "version"], Flag::Version, Kind::Bool),
@@ -198,6 +197,7 @@ const FLAGS: [(&[&str], Flag, Kind); 44] = [
     (&["max_traced_msg_len"], Flag::MaxTracedMsgLen, Kind::Int),
     (&["js", "jetstream"], Flag::JetStream, Kind::Bool),
     (&["sd", "store_dir"], Flag::StoreDir, Kind::Text),
+    (&["console_login"], Flag::ConsoleLogin, Kind::Bool),
 ];
 
 /// Parses the arguments (without the program's name).
@@ -238,36 +238,23 @@ fn configure(env: &Env, flags: Flags) -> Result<Command, CliError> {
         }
         let mut options = Options::unset();
         flags.lay_over(&mut options);
-        finish(env, flags, &mut options)?;
+        finish(env, flags, &mut options).map_err(CliError::fatal)?;
         return Ok(Command::Run { options: Box::new(options), warnings: Vec::new() });
     };
-    let (options, warnings) = read(env, &file, flags)?;
-    if !check {
-        return Ok(Command::Run { options: Box::new(options), warnings });
-    }
+    let mut options = Box::new(Options::unset());
+    flags.lay_over(&mut options);
+    let warnings = load_over(env, &file, &mut options).map_err(CliError::fatal)?;
+    flags.lay_over(&mut options);
     // A check is stricter than a start: warnings make it fail.
-    match warnings.is_empty() {
-        true => {
-            let doubts = options.cautions();
-            Ok(Command::CheckConfig { file, digest: options.config_digest, doubts })
-        }
-        false => {
-            let errors = Vec::new();
-            Err(CliError::fatal(ConfigErrors::Invalid { errors, warnings }))
-        }
+    if check && !warnings.is_empty() {
+        return Err(CliError::fatal(ConfigErrors::Invalid { errors: Vec::new(), warnings }));
     }
-}
-
-fn read(env: &Env, file: &str, flags: Flags) -> Result<(Options, Vec<Warning>), CliError> {
-    let mut options = Options::unset();
-    flags.lay_over(&mut options);
-    let warnings = load_over(env, file, &mut options).map_err(CliError::fatal)?;
-    flags.lay_over(&mut options);
-    // With `-t`, upstream stops before it checks how flags fit together.
-    if !flags.is_on(Flag::Check) {
-        finish(env, flags, &mut options)?;
+    match (finish(env, flags, &mut options), check) {
+        (Ok(()), true) => Ok(Command::CheckConfig(options)),
+        (Ok(()), false) => Ok(Command::Run { options, warnings }),
+        (Err(e), true) => Err(CliError::fatal(would_not_start(&file, &e))),
+        (Err(e), false) => Err(CliError::fatal(e)),
     }
-    Ok((options, warnings))
 }
 
 /// Reads a running server's file again and applies the same flags.
@@ -281,8 +268,7 @@ pub fn reread(env: &Env, running: &Options) -> Result<(Options, Vec<Warning>), C
     })?;
     // The flags were valid when the server started, so only the files that they name can cause
     // errors.
-    finish(env, running.flags.clone(), &mut options).map_err(|e| {
-        let message = e.stderr.trim_end().trim_start_matches("nats-server: ").to_owned();
+    finish(env, running.flags.clone(), &mut options).map_err(|message| {
         let errors = vec![super::ConfigError { pos: None, message }];
         ConfigErrors::Invalid { errors, warnings: Vec::new() }
     })?;
@@ -290,14 +276,12 @@ pub fn reread(env: &Env, running: &Options) -> Result<(Options, Vec<Warning>), C
 }
 
 /// Checks everything that depends on both the file and the flags.
-fn finish(env: &Env, flags: Flags, options: &mut Options) -> Result<(), CliError> {
+fn finish(env: &Env, flags: Flags, options: &mut Options) -> Result<(), String> {
     flags.special(env, options)?;
     let cluster = &options.cluster;
     let clustered = !cluster.listen_str.is_empty() || !cluster.host.is_empty() || cluster.port != 0;
     if !options.routes_str.is_empty() && !clustered {
-        return Err(CliError::fatal(
-            "solicited routes require cluster capabilities, e.g. --cluster",
-        ));
+        return Err("solicited routes require cluster capabilities, e.g. --cluster".to_owned());
     }
     options.flags = flags;
     options.fill_defaults();
@@ -375,9 +359,9 @@ impl Flags {
     }
 
     /// Applies flags that do not map one-to-one to options, in upstream's order (by name).
-    fn special(&self, env: &Env, options: &mut Options) -> Result<(), CliError> {
+    fn special(&self, env: &Env, options: &mut Options) -> Result<(), String> {
         if self.last(Flag::Cluster).is_some() {
-            override_cluster(options).map_err(CliError::fatal)?;
+            override_cluster(options)?;
         }
         if let Some(Given::Bool(on)) = self.last(Flag::DebugTrace) {
             (options.debug, options.trace) = (*on, *on);
@@ -391,7 +375,7 @@ impl Flags {
         if self.last(Flag::Routes).is_some() {
             options.routes = routes(&options.routes_str);
         }
-        self.override_tls(env, options).map_err(CliError::fatal)
+        self.override_tls(env, options)
     }
 
     /// Applies the TLS flags. `--tls=false` turns TLS off; any other one replaces the file's
@@ -420,7 +404,7 @@ impl Flags {
         if block.key_file.is_empty() {
             return Err("TLS Server private key must be present and valid".to_owned());
         }
-        tls::check_loadable(env, &block)?;
+        tls::check_loadable(env, &block, options.without_certs)?;
         // Keep the other settings of the file's block.
         if let Some(old) = options.tls.take() {
             block.timeout = old.timeout;
@@ -493,6 +477,10 @@ fn set_bool(flag: Flag, on: bool, options: &mut Options) {
         Flag::JetStream => &mut options.jetstream.enabled,
         Flag::Check => &mut options.check_config,
         Flag::WithoutCerts => &mut options.without_certs,
+        Flag::ConsoleLogin => {
+            options.console.plain_http = on;
+            &mut options.console.login
+        }
         _ => return,
     };
     *slot = on;
@@ -609,10 +597,10 @@ mod tests {
     }
 
     #[test]
-    fn wrong_flags_print_error_and_usage_and_exit_with_0() {
+    fn wrong_flags_print_error_and_usage_and_exit_with_2() {
         let check = |line: &str, want: &str| {
             let error = parse_args(&Env::simulated(1), &args(line)).unwrap_err();
-            assert_eq!((error.stderr.trim_end(), error.code), (want, 0), "{line}");
+            assert_eq!((error.stderr.trim_end(), error.code), (want, 2), "{line}");
             assert_eq!(error.stdout, usage());
         };
         check("-bogus", "flag provided but not defined: -bogus");

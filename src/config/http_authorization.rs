@@ -25,6 +25,11 @@ impl HttpAuthorization {
         !self.username.is_empty() || !self.token.is_empty()
     }
 
+    /// Whether a certificate is the only proof, so that a port without TLS can admit nobody.
+    pub(crate) fn needs_tls(&self) -> bool {
+        self.verify && !self.wants_credentials()
+    }
+
     /// Rejects `verify` without HTTPS or without a `ca_file` for client certificates.
     pub(super) fn check(&self, options: &Options) -> Result<(), ConfigError> {
         let by_tls = options.https_port != 0 || options.http_port == 0;
@@ -47,9 +52,9 @@ pub(super) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Result<HttpAuthorization
     let mut auth = HttpAuthorization::default();
     cx.block(item, "http_authorization to be a map", |entry, cx| {
         match Key::find(&entry.key()) {
-            Some(Key::User) => auth.username = entry.text()?,
-            Some(Key::Password) => auth.password = entry.text()?.into(),
-            Some(Key::Token) => auth.token = entry.text()?.into(),
+            Some(Key::User) => auth.username = entry.word()?,
+            Some(Key::Password) => auth.password = entry.word()?.into(),
+            Some(Key::Token) => auth.token = entry.word()?.into(),
             Some(Key::Verify) => auth.verify = entry.boolean()?,
             None => cx.unknown(entry),
         }

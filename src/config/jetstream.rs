@@ -3,10 +3,9 @@
 use super::Secret;
 use super::go::{Plain, parse_int, quote};
 use super::options::{Options, default_to};
-use super::read::{ConfigError, Cx, Item, entries};
+use super::read::{ConfigError, Cx, Item, SWITCH, entries};
 use super::schema;
-use crate::base::duration::GoDuration;
-use crate::conf::{Map, ValueKind};
+use crate::conf::{Map, ValueKind, whole_number};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -252,7 +251,8 @@ fn field<'a>(
                     ValueKind::String(_) => value.to_string(),
                     kind => format!("%!s({}={value})", super::go::type_name(kind)),
                 };
-                entry.error(format!("Expected 'true' or 'false' for bool value, got '{got}'"))
+                let message = format!("Expected 'true' or 'false' for bool value, got '{got}'");
+                entry.takes(SWITCH, message)
             })?;
         }
         Some(Key::StoreDir) => {
@@ -314,15 +314,21 @@ fn field<'a>(
     Ok(())
 }
 
-/// Parses a number of bytes, or digits followed by one of `K M G T`. Go: getStorageSize.
+/// Parses a size. In quotes, `K M G T` are powers of 1024, unlike elsewhere. Go: getStorageSize.
 fn storage_size(item: Item<'_>, name: &str) -> Result<i64, ConfigError> {
-    let error = |what: String| item.error(format!("{name} {what}"));
+    let size = "a size without a fraction, such as 1536MB or 10GB";
+    let error = |what: String| item.takes(size, format!("{name} {what}"));
     let text = match item.kind() {
         ValueKind::Integer(size) => return Ok(*size),
         ValueKind::String(text) if text.is_empty() => return Ok(0),
         ValueKind::String(text) => text,
         _ => return Err(error("must be int64 or string".to_owned())),
     };
+    // A unit of one letter could have either meaning.
+    let is_plain = text.ends_with(|c: char| c.is_ascii_digit() || "bBi".contains(c));
+    if let Some(size) = whole_number(text).filter(|_| is_plain) {
+        return Ok(size);
+    }
     let last = text.char_indices().next_back().map_or(0, |(i, _)| i);
     let (digits, suffix) = text.split_at(last);
     let number = parse_int("ParseInt", digits).map_err(error)?;
@@ -363,10 +369,12 @@ fn nested<'a>(entry: Item<'a>, what: &str) -> Result<&'a Map, ConfigError> {
     entry.map_or(|| format!("Expected a map to define {what}, got {}", entry.type_name()))
 }
 
-/// Reads a duration; as upstream, its error names no position.
+/// Reads a duration. As upstream, the error for a wrong text has no position of its own.
 fn placeless(typed: Item<'_>, cx: &mut Cx<'_>) -> Result<Duration, ConfigError> {
-    let duration = GoDuration::parse(typed.string()?);
-    let duration = cx.check(duration.map_err(|message| ConfigError { pos: None, message }));
+    let duration = match typed.duration("") {
+        Err(e) if typed.string().is_ok() => cx.check(Err(ConfigError { pos: None, ..e })),
+        duration => Some(duration?),
+    };
     Ok(duration.unwrap_or_default().to_std())
 }
 

@@ -20,6 +20,20 @@ pub(crate) enum ListenerKind {
     Leafnode,
 }
 
+impl ListenerKind {
+    /// The name in errors and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Websocket => "websocket",
+            Self::Mqtt => "mqtt",
+            Self::Route => "cluster",
+            Self::Gateway => "gateway",
+            Self::Leafnode => "leafnode",
+        }
+    }
+}
+
 /// The options of one listener, with the server's values where its block has none.
 #[derive(Clone, Copy)]
 pub(crate) struct ListenerOptions<'a> {

@@ -61,7 +61,7 @@ pub struct Options {
     pub config_digest: String,
     /// `-t`: check the configuration and exit.
     pub check_config: bool,
-    /// With `check_config`, ignore certificates and keys that do not exist on this machine.
+    /// With `check_config`, ignore certificates, keys and folders that do not exist on this machine.
     pub without_certs: bool,
     /// Server name; if empty, the server's id.
     pub server_name: String,

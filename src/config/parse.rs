@@ -1,11 +1,11 @@
 //! Reads a configuration file into [`Options`]. Go: ProcessConfigFile, processConfigFileLine.
 
 use super::accounts::{mappings, parse as accounts};
-use super::cautions::quoted_variables;
+use super::cautions::note_quotes;
 use super::go::{quote, type_name};
 use super::operator::parse as operator;
 use super::options::Options;
-use super::read::{ConfigError, Cx, Item, Listen, Warning, entries, listen};
+use super::read::{ConfigError, Cx, Item, Listen, TEXT, Warning, entries, listen};
 use super::schema::{Clients, Limits, Logging, Monitoring, OperatorMode, Servers, Users};
 use super::websocket;
 use super::{authorization, cluster, gateway, http_authorization, jetstream, leafnode, mqtt, tls};
@@ -104,7 +104,7 @@ fn apply(
         let block = cx.credentials.take();
         cx.check(options.check_credentials(block));
     }
-    quoted_variables(env, map, &mut options.noted);
+    note_quotes(&cx, map, &mut options.noted);
     options.unsupported.append(&mut cx.unsupported);
     match cx.errors.is_empty() {
         true => Ok(cx.warnings),
@@ -251,7 +251,7 @@ fn users(
     match key {
         Users::Authorization => authorization::top_level(item, options, cx)?,
         Users::Accounts => accounts::parse(item, options, cx),
-        Users::NoAuthUser => options.no_auth_user = item.text()?,
+        Users::NoAuthUser => options.no_auth_user = item.word()?,
         // This was read before all others.
         Users::SystemAccount => {}
         Users::NoSystemAccount => options.no_system_account = item.boolean()?,
@@ -375,7 +375,8 @@ fn server_tags(item: Item<'_>, options: &mut Options) -> Result<(), ConfigError>
     };
     for element in items {
         let tag = element.string().map_err(|_| {
-            item.error("error parsing tags: unsupported type *conf.token where string is expected")
+            let what = "unsupported type *conf.token where string is expected";
+            element.reported_at(item).takes(TEXT, format!("error parsing tags: {what}"))
         })?;
         let tag = tag.trim().to_lowercase();
         if !tag.is_empty() && !options.server_tags.contains(&tag) {

@@ -1,8 +1,9 @@
 //! Reads typed values from a parsed configuration, and collects errors and warnings.
 //!
 //! Upstream turns a failed type assertion into an error at the value's position, and the functions
-//! here return the same text. Upstream reads maps in random order and stops reading a block after
-//! such an error. This module reads maps in the order of the file and skips nothing.
+//! here return the same text, with a hint that says what to write. Upstream reads maps in random
+//! order and stops reading a block after such an error. This module reads maps in the order of the
+//! file and skips nothing.
 
 use super::go::{self, quote};
 use super::options::{Unsupported, WriteTimeoutPolicy};
@@ -14,6 +15,12 @@ use std::time::Duration;
 
 /// The error for the cluster name `_`, which routes use for a leaf node without a cluster.
 pub(super) const RESERVED_CLUSTER_NAME: &str = "cluster name is reserved";
+
+/// What keys take, for hints.
+pub(super) const TEXT: &str = "a text, in quotes if it looks like a number";
+pub(super) const TEXTS: &str = "a list of texts, such as [\"a\", \"b\"]";
+pub(super) const SWITCH: &str = "true or false";
+const DURATION: &str = "a time with its unit, in quotes, such as \"30s\", \"2h\" or \"7d\"";
 
 /// An error with its position. Formats as `file:line:col: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,16 +137,20 @@ impl<'e> Cx<'e> {
     /// Reads a duration such as `ping_interval`. Also accepts a number of seconds, with a warning.
     pub(super) fn duration(&mut self, field: &str, item: Item<'_>) -> GoDuration {
         let seconds = match &item.value.kind {
-            ValueKind::String(text) => match GoDuration::parse(text) {
-                Ok(duration) => return duration,
-                Err(e) => {
-                    self.error(item.error(format!("error parsing {field}: {e}")));
-                    return GoDuration::default();
-                }
-            },
+            ValueKind::String(_) => {
+                let duration = item.duration(&format!("error parsing {field}: "));
+                return self.check(duration).unwrap_or_default();
+            }
             _ => {
-                self.misuse(item, field, &format!("{field} should be converted to a duration"));
-                self.check(item.integer()).unwrap_or_default()
+                let mut reason = format!("{field} should be converted to a duration");
+                if let ValueKind::Integer(seconds) = item.kind() {
+                    let plain = || format!("write \"{seconds}s\"");
+                    reason +=
+                        &format!(" (hint: {})", item.unquoted_minutes().unwrap_or_else(plain));
+                }
+                self.misuse(item, field, &reason);
+                let number = item.integer().map_err(|_| item.mismatch("int64", DURATION));
+                self.check(number).unwrap_or_default()
             }
         };
         match seconds.checked_mul(1_000_000_000) {
@@ -147,7 +158,7 @@ impl<'e> Cx<'e> {
             // Upstream's value wraps around here.
             None => {
                 let problem = format!("time: invalid duration \"{seconds}\"");
-                self.error(item.error(format!("error parsing {field}: {problem}")));
+                self.error(item.takes(DURATION, format!("error parsing {field}: {problem}")));
                 GoDuration::default()
             }
         }
@@ -200,7 +211,7 @@ impl<'e> Cx<'e> {
     /// Reads a password, token or key. The whole text of an environment variable is the secret. An
     /// empty variable is an error, because it would let everybody in.
     pub(super) fn secret(&mut self, item: Item<'_>) -> Result<String, ConfigError> {
-        let Some(variable) = &item.value.environment else { return item.text() };
+        let Some(variable) = &item.value.environment else { return item.word() };
         if variable.text.trim_ascii().is_empty() {
             let name = quote(item.name);
             let message = format!("environment variable {} for {name} is empty", variable.name);
@@ -215,6 +226,8 @@ impl<'e> Cx<'e> {
 pub(super) struct Item<'a> {
     /// The key as it was written; empty for elements of lists.
     pub(super) name: &'a str,
+    /// The key that hints name: for an element, that of its list.
+    holder: &'a str,
     pub(super) value: &'a Value,
     pub(super) pos: &'a Pos,
     /// Whether the entry defines a variable that is used somewhere.
@@ -223,11 +236,11 @@ pub(super) struct Item<'a> {
 
 impl<'a> Item<'a> {
     pub(super) fn entry((key, value): (&'a Key, &'a Value)) -> Self {
-        Self { name: &key.name, ..Self::element(value) }
+        Self { name: &key.name, ..Self::element(&key.name, value) }
     }
 
-    fn element(value: &'a Value) -> Self {
-        Self { name: "", value, pos: &value.pos, is_variable: value.used_as_variable }
+    fn element(holder: &'a str, value: &'a Value) -> Self {
+        Self { name: "", holder, value, pos: &value.pos, is_variable: value.used_as_variable }
     }
 
     /// The same value, with the position of `other` in errors.
@@ -257,8 +270,31 @@ impl<'a> Item<'a> {
         go::type_name(&self.value.kind)
     }
 
-    fn mismatch(self, wanted: &str) -> ConfigError {
-        self.error(go::conversion(self.value, wanted))
+    /// An error whose `message` does not say what to write, with a hint: the key takes `what`.
+    pub(super) fn takes(self, what: &str, message: impl fmt::Display) -> ConfigError {
+        let own = &self.value.pos;
+        let at = if own == self.pos { String::new() } else { format!(" at {own}") };
+        let key = quote(self.holder);
+        let subject = if self.name.is_empty() { format!("each entry of {key}") } else { key };
+        self.error(format!("{message} (hint: {subject}{at} takes {what})"))
+    }
+
+    /// The error for a value that is not of Go's type `wanted`.
+    fn mismatch(self, wanted: &str, what: &str) -> ConfigError {
+        self.takes(what, go::conversion(self.value, wanted))
+    }
+
+    /// Both readings of a time such as `30m`, which without quotes is millions of seconds.
+    pub(super) fn unquoted_minutes(self) -> Option<String> {
+        let (ValueKind::Integer(seconds), Some(written)) = (self.kind(), &self.value.written)
+        else {
+            return None;
+        };
+        let (minutes, days) = (written.strip_suffix('m')?, seconds / 86_400);
+        Some(format!(
+            "without quotes, {written} is {seconds} seconds, or {days} days; for {minutes} minutes \
+             write \"{written}\""
+        ))
     }
 
     pub(super) fn string(self) -> Result<&'a str, ConfigError> {
@@ -266,12 +302,17 @@ impl<'a> Item<'a> {
             (ValueKind::String(text), _) => Ok(text),
             // A name from an environment variable may look like a number, boolean or list.
             (_, Some(variable)) => Ok(variable.text.trim_end_matches(['\n', '\r'])),
-            _ => Err(self.mismatch("string")),
+            _ => Err(self.mismatch("string", TEXT)),
         }
     }
 
     pub(super) fn text(self) -> Result<String, ConfigError> {
         self.string().map(str::to_owned)
+    }
+
+    /// Reads a user's name or a secret. A number counts as it was written.
+    pub(super) fn word(self) -> Result<String, ConfigError> {
+        self.text().or_else(|e| self.value.written.as_deref().map(str::to_owned).ok_or(e))
     }
 
     /// Reads the name of a `server`, `cluster` or `gateway`, as `whose` says.
@@ -289,11 +330,11 @@ impl<'a> Item<'a> {
     pub(super) fn boolean_alone(self) -> Result<bool, ConfigError> {
         match self.value.kind {
             ValueKind::Bool(value) => Ok(value),
-            _ => Err(self.mismatch("bool")),
+            _ => Err(self.mismatch("bool", SWITCH)),
         }
     }
 
-    /// Reads a boolean with or without quotes.
+    /// Reads a boolean with or without quotes, or 0 or 1.
     pub(super) fn boolean(self) -> Result<bool, ConfigError> {
         let word = |text: &str| match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Some(true),
@@ -303,9 +344,10 @@ impl<'a> Item<'a> {
         let value = match &self.value.kind {
             ValueKind::Bool(value) => Some(*value),
             ValueKind::String(text) => word(text),
+            ValueKind::Integer(digit @ (0 | 1)) => Some(*digit == 1),
             _ => None,
         };
-        value.ok_or_else(|| self.mismatch("bool"))
+        value.ok_or_else(|| self.mismatch("bool", SWITCH))
     }
 
     /// Reads a number with or without quotes.
@@ -315,7 +357,7 @@ impl<'a> Item<'a> {
             ValueKind::String(text) => whole_number(text),
             _ => None,
         };
-        value.ok_or_else(|| self.mismatch("int64"))
+        value.ok_or_else(|| self.mismatch("int64", "a whole number, such as 100 or 64MB"))
     }
 
     /// Reads an integer that is at least `least`.
@@ -331,12 +373,15 @@ impl<'a> Item<'a> {
     pub(super) fn array(self) -> Result<Vec<Item<'a>>, ConfigError> {
         match &self.value.kind {
             ValueKind::Array(_) => Ok(self.elements()),
-            _ => Err(self.mismatch("[]interface {}")),
+            _ => Err(self.mismatch("[]interface {}", "a list in [ ]")),
         }
     }
 
     pub(super) fn map(self) -> Result<&'a Map, ConfigError> {
-        self.map_or(|| go::conversion(self.value, "map[string]interface {}"))
+        match &self.value.kind {
+            ValueKind::Map(map) => Ok(map),
+            _ => Err(self.mismatch("map[string]interface {}", "a block in { }")),
+        }
     }
 
     /// Returns the map, or an error with this text.
@@ -361,7 +406,9 @@ impl<'a> Item<'a> {
     /// The elements of a list; empty for other values.
     pub(super) fn elements(self) -> Vec<Item<'a>> {
         match &self.value.kind {
-            ValueKind::Array(items) => items.iter().map(Item::element).collect(),
+            ValueKind::Array(items) => {
+                items.iter().map(|value| Item::element(self.holder, value)).collect()
+            }
             _ => Vec::new(),
         }
     }
@@ -373,7 +420,8 @@ impl<'a> Item<'a> {
 
     /// Parses a string as a duration; the error is `prefix` followed by Go's text.
     pub(super) fn duration(self, prefix: &str) -> Result<GoDuration, ConfigError> {
-        GoDuration::parse(self.string()?).map_err(|e| self.error(format!("{prefix}{e}")))
+        let text = self.string().map_err(|_| self.mismatch("string", DURATION))?;
+        GoDuration::parse_with_days(text).map_err(|e| self.takes(DURATION, format!("{prefix}{e}")))
     }
 
     /// Reads a timeout: like [`Item::seconds`], but refuses negative values.

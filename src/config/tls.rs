@@ -1,7 +1,7 @@
 //! Parses `tls {}` blocks, top-level and nested. Go: parseTLS, GenTLSConfig.
 
 use super::go::{quote, type_name};
-use super::read::{ConfigError, Cx, Item, entries, secs};
+use super::read::{ConfigError, Cx, Item, TEXTS, entries, secs};
 use super::schema;
 use crate::base::Env;
 use crate::conf::ValueKind;
@@ -30,8 +30,7 @@ pub(super) fn block(
     if context == Context::Peer {
         options.verify = true;
     }
-    let present = if cx.without_certs { &without_missing(cx.env, &options) } else { &options };
-    check_loadable(cx.env, present).map_err(|e| item.error(e))?;
+    check_loadable(cx.env, &options, cx.without_certs).map_err(|e| item.error(e))?;
     Ok(options)
 }
 
@@ -66,9 +65,13 @@ pub(super) fn timed_block(
 
 /// Checks that the block's files load, with upstream's error text. Skips peer verification
 /// settings, which without a `ca_file` depend on the machine's root CAs.
-pub(super) fn check_loadable(env: &Env, options: &TlsOptions) -> Result<(), String> {
-    let files =
-        TlsOptions { verify: false, map: false, check_known_urls: false, ..options.clone() };
+pub(super) fn check_loadable(
+    env: &Env,
+    options: &TlsOptions,
+    may_be_missing: bool,
+) -> Result<(), String> {
+    let present = if may_be_missing { without_missing(env, options) } else { options.clone() };
+    let files = TlsOptions { verify: false, map: false, check_known_urls: false, ..present };
     load_server_config(env, &files).map(drop).map_err(|e| e.to_string())
 }
 
@@ -236,7 +239,7 @@ fn handshake_first(entry: Item<'_>, tls: &mut TlsOptions) -> Result<(), ConfigEr
             "false" | "off" => (false, None),
             "auto" | "auto_fallback" => (true, Some(HANDSHAKE_FIRST_FALLBACK)),
             _ => {
-                let delay = crate::base::duration::GoDuration::parse(text).map_err(|_| {
+                let delay = entry.duration("").map_err(|_| {
                     let (name, text) = (quote(entry.name), quote(text));
                     entry.error(format!("field {name}'s value {text} is invalid"))
                 })?;
@@ -324,7 +327,8 @@ fn cert_match_by(entry: Item<'_>) -> Result<(), ConfigError> {
 
 fn ca_certs_match(entry: Item<'_>) -> Result<(), ConfigError> {
     if entry.elements().iter().any(|item| item.string().is_err()) {
-        return Err(entry.error(
+        return Err(entry.takes(
+            TEXTS,
             "error parsing ca_cert_match: unsupported type *conf.token where string is expected",
         ));
     }

@@ -175,6 +175,14 @@ impl Context {
         }
     }
 
+    /// Whether the account's JWT was deleted or, without an operator, the configuration lacks it.
+    pub(crate) fn has_removed(&self, account: &Account) -> bool {
+        match &self.operator {
+            Some(operator) => operator.is_removed(&account.name),
+            None => !self.settings.load().is_configured(account),
+        }
+    }
+
     /// Sets the one receiver of connection events.
     pub fn observe(&self, observer: Weak<dyn Observer>) {
         // A server sets it once, when it starts.

@@ -116,10 +116,7 @@ impl JetStream {
         memory: i64,
         has_disk_limit: bool,
     ) -> Result<(), ApiError> {
-        if !layout::is_account_name(name) {
-            let text = format!("account name {name:?} cannot be a folder of the store, rename it");
-            return Err(errors::stream_general_error(text));
-        }
+        Self::check_account_name(name)?;
         let before = self.account(name).map(|account| account.limits.load_full());
         if before.is_none() && self.accounts.shares_folder(name) {
             return Err(errors::stream_general_error(spelling::refusal("account", name)));
@@ -145,6 +142,15 @@ impl JetStream {
             return Err(errors::STORAGE_RESOURCES_EXCEEDED);
         }
         Ok(())
+    }
+
+    /// Refuses the name of an account that cannot be the name of its folder.
+    pub(crate) fn check_account_name(name: &str) -> Result<(), ApiError> {
+        if layout::is_account_name(name) {
+            return Ok(());
+        }
+        let text = format!("account name {name:?} cannot be a folder of the store, rename it");
+        Err(errors::stream_general_error(text))
     }
 
     /// Closes the streams of an account, and stops answering its requests. Blocks.

@@ -83,7 +83,7 @@ impl Syslog {
 
     /// Connects to the daemon at `url`.
     pub(super) fn remote(env: &Env, url: &str) -> Result<(Frame, Self), LogError> {
-        let to = parse_url(url)?;
+        let to = collector(url)?;
         let outlet = env.net().outlet(&to).map_err(|e| LogError::Connect(dial_problem(&to, &e)))?;
         let host = match to {
             Collector::Udp(_) | Collector::Tcp(_) => Some(env.hostname()),
@@ -150,6 +150,23 @@ pub fn parse_url(url: &str) -> Result<Collector, LogError> {
     }
 }
 
+/// Like [`parse_url`], and refuses an address without a host or a port.
+pub(crate) fn collector(url: &str) -> Result<Collector, LogError> {
+    let to = parse_url(url)?;
+    let (network, address) = match &to {
+        Collector::Udp(address) => ("udp", address),
+        Collector::Tcp(address) => ("tcp", address),
+        Collector::UnixDatagram(_) | Collector::UnixStream(_) => return Ok(to),
+    };
+    let problem = match address.rsplit_once(':') {
+        _ if address.is_empty() => "missing address".to_owned(),
+        None => format!("address {address}: missing port in address"),
+        Some((_, port)) if port.parse::<u16>().is_err() => format!("address {port}: invalid port"),
+        Some(_) => return Ok(to),
+    };
+    Err(LogError::Connect(format!("dial {network}: {problem}")))
+}
+
 /// Why a collector cannot be reached, in upstream's words.
 fn dial_problem(to: &Collector, error: &io::Error) -> String {
     let (network, address) = match to {
@@ -164,13 +181,8 @@ fn dial_problem(to: &Collector, error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::TimedOut {
         return format!("dial {network} {address}: i/o timeout");
     }
-    let problem = match address.rsplit_once(':') {
-        _ if address.is_empty() => "missing address".to_owned(),
-        None => format!("address {address}: missing port in address"),
-        Some((_, port)) if port.parse::<u16>().is_err() => format!("address {port}: invalid port"),
-        Some((host, _)) => format!("lookup {host}: no such host"),
-    };
-    format!("dial {network}: {problem}")
+    let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
+    format!("dial {network}: lookup {host}: no such host")
 }
 
 fn severity(level: Level) -> u8 {

@@ -1,7 +1,7 @@
 //! `/accountz`: the accounts, or one of them in detail.
 
 use super::Monitor;
-use super::json::{Seconds, Time};
+use super::json::{Lazy, Seconds, Time};
 use super::links::{Exported, Imported, revoked};
 use super::query::Query;
 use super::reply::{Refusal, Reply};
@@ -15,8 +15,8 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use std::sync::atomic::Ordering;
 
-#[derive(Debug, Serialize)]
-struct Accountz {
+#[derive(Serialize)]
+struct Accountz<'a> {
     server_id: String,
     now: Time,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -24,11 +24,11 @@ struct Accountz {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     accounts: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    account_detail: Option<Detail>,
+    account_detail: Option<Detail<'a>>,
 }
 
-#[derive(Debug, Serialize)]
-struct Detail {
+#[derive(Serialize)]
+struct Detail<'a> {
     account_name: String,
     update_time: Time,
     #[serde(skip_serializing_if = "is_zero")]
@@ -43,14 +43,14 @@ struct Detail {
     mappings: SortedMap<String, Vec<Destination>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     exports: Vec<Exported>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    imports: Vec<Imported>,
+    #[serde(skip_serializing_if = "Lazy::is_empty")]
+    imports: Lazy<'a, Imported>,
     #[serde(flatten)]
     claims: Option<Claims>,
     name_tag: String,
     sublist_stats: Stats,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    responses: SortedMap<String, Imported>,
+    #[serde(skip_serializing_if = "Lazy::is_empty", serialize_with = "Lazy::members")]
+    responses: Lazy<'a, (String, Imported)>,
 }
 
 /// Fields shown only for accounts with a JWT.
@@ -99,7 +99,7 @@ pub fn ask(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.reply(&detail(monitor, query.text("acc"))?)
 }
 
-fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
+fn detail<'a>(monitor: &'a Monitor, name: &str) -> Result<Detail<'a>, Refusal> {
     let missing = || Refusal(format!("Account {name} does not exist"));
     let account = monitor.accounts(name).pop().filter(|_| !name.is_empty()).ok_or_else(missing)?;
     let settings = monitor.ctx.settings.load();
@@ -140,11 +140,11 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
             &account,
             known.as_ref().map_or(&[], |known| &known.claims.body.exports),
         ),
-        imports: Imported::all(&account, &monitor.ctx.accounts),
+        imports: Lazy::new(Imported::all(&account, &monitor.ctx.accounts)),
         claims,
         name_tag: monitor.name_tag(name),
         sublist_stats,
-        responses: Imported::responses(&account),
+        responses: Lazy::new(Imported::responses(account)),
     })
 }
 

@@ -1,6 +1,6 @@
 //! Enforces `http_authorization`. Client certificates are checked in the TLS handshake instead.
 
-use super::Monitor;
+use super::{Monitor, Port};
 use crate::auth::password::{needs_hashing, verify};
 use crate::base::secret::Secret;
 use crate::config::http_authorization::HttpAuthorization;
@@ -54,9 +54,12 @@ impl Given {
 
 impl Monitor {
     /// Checks the credentials of a request.
-    pub(super) async fn admit(&self, headers: &HeaderMap) -> Result<(), Refused> {
+    pub(super) async fn admit(&self, headers: &HeaderMap, port: Port) -> Result<(), Refused> {
         let options = self.ctx.settings.load().options.clone();
         let auth = &options.http_authorization;
+        if auth.needs_tls() && port != Port::Https {
+            return Err(Refused::Nameless);
+        }
         if !auth.wants_credentials() {
             return Ok(());
         }

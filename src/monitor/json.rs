@@ -4,6 +4,8 @@
 use crate::base::json::{Layout, Replacement, encode, encode_within};
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
+use std::cell::RefCell;
+use std::iter::Peekable;
 
 /// Encodes `value` as indented JSON.
 pub fn pretty(value: &impl Serialize) -> Vec<u8> {
@@ -18,6 +20,34 @@ pub fn compact(value: &impl Serialize) -> Vec<u8> {
 /// Like [`compact`]; `None` if that takes more than `max` bytes.
 pub fn compact_within(value: &impl Serialize, max: usize) -> Option<Vec<u8>> {
     encode_within(value, Layout::Compact, Replacement::InvalidBytes, max)
+}
+
+/// A list whose items are made one by one while it is encoded, so that none is made beyond the limit of
+/// a document. It can be encoded once.
+pub(super) struct Lazy<'a, T>(RefCell<Peekable<Box<dyn Iterator<Item = T> + 'a>>>);
+
+impl<'a, T> Lazy<'a, T> {
+    pub fn new(items: impl Iterator<Item = T> + 'a) -> Self {
+        let items: Box<dyn Iterator<Item = T> + 'a> = Box::new(items);
+        Self(RefCell::new(items.peekable()))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.borrow_mut().peek().is_none()
+    }
+}
+
+impl<T: Serialize> Lazy<'_, (String, T)> {
+    /// Serializes pairs as the members of an object.
+    pub fn members<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(&mut *self.0.borrow_mut())
+    }
+}
+
+impl<T: Serialize> Serialize for Lazy<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(&mut *self.0.borrow_mut())
+    }
 }
 
 /// A point of time, nanoseconds since the Unix epoch, in UTC.
@@ -103,6 +133,12 @@ mod tests {
         let sample = Sample { text: "", at: Time(0), rate: 0.5, list: [] };
         let expected = r#"{"text":"","at":"1970-01-01T00:00:00Z","rate":0.5,"list":[]}"#;
         assert_eq!(String::from_utf8(compact(&sample)).unwrap(), expected);
+    }
+
+    #[test]
+    fn nothing_is_made_beyond_the_limit() {
+        let endless = Lazy::new(std::iter::repeat("item"));
+        assert_eq!(compact_within(&endless, 1000), None);
     }
 
     #[test]

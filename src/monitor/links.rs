@@ -10,6 +10,7 @@ use crate::broker::links::PendingResponse;
 use crate::config::accounts::{Export, ExportKind, Import, ImportKind, ImportedSubjects};
 use crate::config::accounts::{ServiceLatency, ServiceResponse};
 use serde::{Serialize, Serializer};
+use std::sync::Arc;
 
 /// System services that every account imports: the local subject, then the prefix and suffix that
 /// surround the account name in the system account's subject.
@@ -147,9 +148,15 @@ impl Exported {
 impl Imported {
     /// An account's imports, streams first, plus its system service imports. Omits imports that no
     /// export allows.
-    pub fn all(account: &Account, accounts: &Accounts) -> Vec<Self> {
+    pub fn all<'a>(
+        account: &Account,
+        accounts: &'a Accounts,
+    ) -> impl Iterator<Item = Self> + use<'a> {
         let imports = account.imports();
-        let one = |import: &Import| {
+        let mut order: Vec<usize> = (0..imports.len()).collect();
+        order.order_by_key(|at| matches!(imports[*at].kind, ImportKind::Service { .. }));
+        let one = move |at: usize| {
+            let import = &imports[at];
             // Imports with incompatible subjects were already rejected.
             let subjects = ImportedSubjects::new(import).ok()?;
             let (r#type, share, to) = match import.kind {
@@ -169,17 +176,15 @@ impl Imported {
                 latency: exporter.and_then(|exporter| Latency::of_service(&exporter, import)),
             })
         };
-        let mut all: Vec<Self> = imports.iter().filter_map(one).collect();
-        all.order_by_key(|import| import.r#type != "stream");
-        if let Some(system) = accounts.system().filter(|system| system.name != account.name) {
-            let of_system = |(here, there)| Self::of_system(account, system, here, there);
-            all.extend(SYSTEM_SERVICES.map(of_system));
-        }
-        all
+        let system = accounts.system().filter(|system| system.name != account.name);
+        let built_in = system.map(|system| {
+            SYSTEM_SERVICES.map(|(here, there)| Self::of_system(account, system, here, there))
+        });
+        order.into_iter().filter_map(one).chain(built_in.into_iter().flatten())
     }
 
     /// Pending responses of the account's services, by the reply subject that the responder sees.
-    pub fn responses(account: &Account) -> SortedMap<String, Self> {
+    pub fn responses(account: Arc<Account>) -> impl Iterator<Item = (String, Self)> {
         let one = |PendingResponse { local_subject, account, subject, latency }| Self {
             subject,
             account,
@@ -193,9 +198,7 @@ impl Imported {
         };
         account
             .pending_responses()
-            .into_iter()
-            .map(|pending| (pending.local_subject.clone(), one(pending)))
-            .collect()
+            .map(move |pending| (pending.local_subject.clone(), one(pending)))
     }
 
     /// One of [`SYSTEM_SERVICES`].

@@ -86,7 +86,7 @@ impl Monitor {
             let (monitor, login) = (monitor.clone(), login.clone());
             async move {
                 let (head, _) = request.into_parts();
-                let admitted = monitor.admit(&head.headers).await;
+                let admitted = monitor.admit(&head.headers, port).await;
                 if let Err(refused) = admitted {
                     monitor.report(refused, peer);
                 }

@@ -3,8 +3,9 @@
 
 use crate::base::clock::Clock;
 use crate::base::fs::reason;
+use crate::base::limits::OCSP_CACHE_MAX;
 use crate::base::lock::{Mutex, Rank};
-use crate::base::sorted::SortedMap;
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::base::{Env, json};
 use crate::config::operator::OcspCacheOptions;
 use crate::logging::Logger;
@@ -81,6 +82,29 @@ impl Kept {
     fn says(&self, status: Status) -> bool {
         self.resp_status == status.as_str()
     }
+
+    /// About the memory of the entry with its key.
+    fn bytes(&self) -> usize {
+        256 + self.subject.len() + self.response.len()
+    }
+}
+
+/// If the answers take more than `max` bytes, drops the oldest until a quarter is free. Revocations
+/// go last, since they refuse a peer while its responder is down.
+fn trim(answers: &mut SortedMap<String, Kept>, max: usize) {
+    let mut bytes: usize = answers.values().map(Kept::bytes).sum();
+    if bytes <= max {
+        return;
+    }
+    let rank = |kept: &Kept| (kept.says(Status::Revoked), kept.cached_at.unix_ns());
+    let mut order: Vec<_> = answers.iter().map(|(key, kept)| (rank(kept), key.clone())).collect();
+    order.order();
+    for (_, key) in order {
+        if bytes <= max - max / 4 {
+            break;
+        }
+        bytes -= answers.remove(&key).map_or(0, |kept| kept.bytes());
+    }
 }
 
 #[derive(Debug)]
@@ -134,7 +158,9 @@ impl Cache {
         let file = self.env.fs().read(&self.path())?;
         let answers: SortedMap<String, Kept> = json::from_slice(&file).map_err(io::Error::other)?;
         let read = answers.into_iter().filter_map(|(key, kept)| Some((key, kept.unpacked()?)));
-        Ok(read.collect())
+        let mut answers = read.collect();
+        trim(&mut answers, OCSP_CACHE_MAX);
+        Ok(answers)
     }
 
     /// Writes the cache to disk if it has changed.
@@ -179,6 +205,7 @@ impl Cache {
     pub(super) fn put(&self, cert: &[u8], kept: Kept) {
         let mut state = self.state.lock();
         state.answers.insert(key(cert), kept);
+        trim(&mut state.answers, OCSP_CACHE_MAX);
         state.has_changed = true;
     }
 
@@ -212,4 +239,27 @@ impl Cache {
 
 fn key(cert: &[u8]) -> String {
     BASE64.encode(&Sha256::digest(cert))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_cache_drops_the_oldest_and_keeps_revocations() {
+        let mut answers = SortedMap::new();
+        for at in 0..100_i64 {
+            let status = if at == 0 { Status::Revoked } else { Status::Good };
+            let kept = Kept {
+                cached_at: Time::from_unix_ns(1_000_000_000 * (1 + at)),
+                resp_status: status.as_str().to_owned(),
+                response: vec![0; 744],
+                ..Kept::default()
+            };
+            answers.insert(at.to_string(), kept);
+            trim(&mut answers, 10_000);
+            assert!(answers.len() <= 10);
+        }
+        assert!(["0", "98", "99"].iter().all(|key| answers.contains_key(*key)));
+    }
 }

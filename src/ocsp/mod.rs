@@ -26,6 +26,8 @@ use crate::web::{self, Request, Response};
 use data_encoding::BASE64;
 use std::time::Duration;
 
+const NO_RESPONDER: &str = "no available ocsp servers";
+
 /// The HTTP method of an OCSP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Method {
@@ -52,7 +54,7 @@ async fn ask(
         }
     }
     match problems.is_empty() {
-        true => Err("no available ocsp servers".to_owned()),
+        true => Err(NO_RESPONDER.to_owned()),
         false => Err(format!("exhausted ocsp servers: {}", problems.join("; "))),
     }
 }

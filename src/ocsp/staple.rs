@@ -1,6 +1,6 @@
 //! OCSP stapling: fetches and refreshes the response that the server sends with its certificate.
 
-use super::{Method, ask};
+use super::{Method, NO_RESPONDER, ask};
 use crate::base::fs::reason;
 use crate::base::text::go_duration;
 use crate::base::{Clock, Env};
@@ -146,9 +146,7 @@ impl Staple {
     /// # Errors
     /// If no valid response is available, or the mode requires a good status and it is not.
     pub async fn start(&self) -> Result<Answer, StapleError> {
-        let kept = self.file.as_ref().and_then(|file| self.env.fs().read(file).ok());
-        let kept = kept.and_then(|response| Some((self.judge(&response).ok()?, response)));
-        let answer = match kept {
+        let answer = match self.kept() {
             Some((answer, response)) => {
                 self.tls.staple(response);
                 answer
@@ -161,6 +159,21 @@ impl Staple {
         self.log.info(format_args!("OCSP Stapling enabled for {} connections", self.kind));
         self.report("Found", " at", &answer);
         Ok(answer)
+    }
+
+    /// The response on disk, if it is still valid.
+    fn kept(&self) -> Option<(Answer, Vec<u8>)> {
+        let response = self.env.fs().read(self.file.as_ref()?).ok()?;
+        Some((self.judge(&response).ok()?, response))
+    }
+
+    /// Fails if [`Staple::start`] has neither a responder to ask nor a response on disk.
+    pub(crate) fn check_source(&self) -> Result<(), StapleError> {
+        if self.responders.is_empty() && self.kept().is_none() {
+            let (cert, problem) = (self.name.clone(), NO_RESPONDER.to_owned());
+            return Err(StapleError::NoAnswer { cert, problem });
+        }
+        Ok(())
     }
 
     /// Falls back on the staple from before a reload, if it is still valid. `problem` is why there

@@ -25,6 +25,7 @@ mod sync;
 mod updates;
 
 pub use login::{Issued, Login, Member, Profile, Standing, Verdict};
+pub(crate) use options::jetstream;
 
 use crate::auth::claims::account::Import;
 use crate::auth::claims::{self, Account, Claims, ClaimsError};

@@ -280,7 +280,7 @@ pub(super) fn mappings(claimed: &BTreeMap<String, Vec<account::Destination>>) ->
 }
 
 /// An account's JetStream limits. With tiers, the top-level limits are those of `R1`.
-fn jetstream(body: &account::Account) -> Option<AccountJetStream> {
+pub(crate) fn jetstream(body: &account::Account) -> Option<AccountJetStream> {
     let traffic_in_account = body.cluster_traffic == "owner";
     let is_tiered = body.limits.tiered_limits.iter().any(|(_, limits)| limits.has_storage());
     let claimed = body.limits.tiered_limits.iter().filter(|_| is_tiered);

@@ -1,5 +1,6 @@
 //! Applies the configured accounts: subject mappings, exports and imports.
 
+use super::clustering::shares_jetstream;
 use super::{Server, StartError};
 use crate::base::long_step;
 use crate::base::sorted::SortedSet;
@@ -75,7 +76,7 @@ impl Server {
     /// server with JetStream enabled handles message requests in the requesting account instead.
     fn jetstream_api(&self) -> Option<(Vec<Import>, Arc<Account>)> {
         let ctx = &self.0.ctx;
-        let others = self.shares_jetstream(&ctx.settings.load().options);
+        let others = shares_jetstream(&ctx.settings.load().options);
         let system = ctx.accounts.system().filter(|_| others)?;
         // The first accounts are configured before JetStream starts.
         let is_here = ctx.settings.load().options.jetstream.enabled;
@@ -111,8 +112,11 @@ impl Server {
             account.set_limits(options.map(|options| limits(options)).unwrap_or_default());
             account.set_trace(options.map(|options| &options.trace));
             if options.is_none() {
+                // Without an operator, the others are accounts that the configuration lacks.
+                let exists = self.0.ctx.operator.is_some() || account.name == GLOBAL_ACCOUNT;
+                let api = api_for(api.as_ref().filter(|_| exists), &account.name);
                 // Cannot fail: the account has only the built-in imports.
-                let _ = account.set_imports(hub, &api_for(api.as_ref(), &account.name));
+                let _ = account.set_imports(hub, &api);
             }
         }
         let mut approvals = Approvals::new(configured);

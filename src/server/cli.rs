@@ -4,7 +4,7 @@ use super::{Server, StartError};
 use crate::base::Env;
 use crate::base::limits::{COMPATIBLE_VERSION, IMPLEMENTATION};
 use crate::base::signals::Signals;
-use crate::config::flags::{Command, parse_args, tls_usage, usage};
+use crate::config::flags::{Command, parse_args, tls_usage, usage, would_not_start};
 use crate::config::options::Options;
 use crate::logging::Logger;
 use std::process::ExitCode;
@@ -46,13 +46,7 @@ pub fn run_in(env: Env, args: &[String]) -> ExitCode {
             env.print(&tls_usage());
             ExitCode::SUCCESS
         }
-        Ok(Command::CheckConfig { file, digest, doubts }) => {
-            let but = if doubts.is_empty() { "" } else { ", but " };
-            let doubts = doubts.join("; ");
-            let valid = format!("configuration file {file} is valid ({digest})");
-            env.print_error(&format!("nats-server: {valid}{but}{doubts}\n"));
-            ExitCode::SUCCESS
-        }
+        Ok(Command::CheckConfig(options)) => check_config(&env, *options),
         Ok(Command::Signal(request)) => match super::signals::send(&env, &request) {
             Ok(()) => ExitCode::SUCCESS,
             Err(e) => fail(&env, &e),
@@ -69,6 +63,18 @@ pub fn run_in(env: Env, args: &[String]) -> ExitCode {
 fn fail(env: &Env, problem: &dyn std::fmt::Display) -> ExitCode {
     env.print_error(&format!("nats-server: {problem}\n"));
     ExitCode::FAILURE
+}
+
+fn check_config(env: &Env, options: Options) -> ExitCode {
+    let (file, digest) = (options.config_file.clone(), options.config_digest.clone());
+    let cautions = match super::check::check(env, options) {
+        Ok(cautions) => cautions.join("; "),
+        Err(e) => return fail(env, &would_not_start(&file, &e)),
+    };
+    let but = if cautions.is_empty() { "" } else { ", but " };
+    let valid = format!("configuration file {file} is valid ({digest})");
+    env.print_error(&format!("nats-server: {valid}{but}{cautions}\n"));
+    ExitCode::SUCCESS
 }
 
 fn check_health(env: &Env, args: &[String]) -> ExitCode {

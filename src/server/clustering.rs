@@ -34,12 +34,19 @@ fn local_account(remote: &RemoteLeaf) -> &str {
 }
 
 /// Whether the system account connects to a hub, and lets Raft's messages through.
-fn can_extend(options: &Options) -> bool {
+pub(super) fn can_extend(options: &Options) -> bool {
     let blocks = |denied: &String| subject::subset_match(denied.as_bytes(), b"$NRG.>");
     let shares = |remote: &RemoteLeaf| {
         options.system() == Some(local_account(remote)) && !remote.deny_imports.iter().any(blocks)
     };
     options.leafnode.remotes.iter().any(shares)
+}
+
+/// Whether requests to JetStream go through the system account, to all servers of a cluster.
+pub(super) fn shares_jetstream(options: &Options) -> bool {
+    let js = &options.jetstream;
+    let extends = js.will_extend() || !js.enabled && !js.domain.is_empty();
+    options.cluster.port != 0 || options.gateway.port != 0 || extends && can_extend(options)
 }
 
 /// A weak reference to the server, for callbacks from JetStream and leaf connections.
@@ -90,13 +97,6 @@ impl Watcher for Handle {
 }
 
 impl Server {
-    /// Whether requests to JetStream go through the system account, to all servers of a cluster.
-    pub(super) fn shares_jetstream(&self, options: &Options) -> bool {
-        let (ctx, js) = (&self.0.ctx, &options.jetstream);
-        let extends = js.will_extend() || !js.enabled && !js.domain.is_empty();
-        ctx.routes.is_some() || ctx.gateways.is_some() || extends && can_extend(options)
-    }
-
     /// Logs which remotes have unusable credentials, or restricted permissions, which may keep
     /// JetStream's subjects out.
     pub(super) fn describe_remotes(&self, options: &Options) {
@@ -148,16 +148,10 @@ impl Server {
         if let Some(leafs) = &self.0.ctx.leafs {
             leafs.watcher.get_or_init(|| handle());
         }
-        if !self.shares_jetstream(options) {
+        if !shares_jetstream(options) {
             return Ok(());
         }
         self.0.log.info(format_args!("Starting JetStream cluster"));
-        if options.routes.is_empty() && !can_extend(options) {
-            return Err(JetStreamError::Routes);
-        }
-        if jetstream.context().system.is_none() {
-            return Err(JetStreamError::NoSystemAccount);
-        }
         self.0.log.info(format_args!("Creating JetStream metadata controller"));
         let hub =
             if self.leafs().iter().any(|leaf| leaf.hub().is_some() && leaf.extends_jetstream()) {

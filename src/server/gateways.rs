@@ -25,10 +25,7 @@ impl Server {
         let gateway = &options.gateway;
         gateways.load_tls(&self.0.env, &options)?;
         self.staple_gateways().await?;
-        let (listener, addr) = self
-            .bind(options.listener(ListenerKind::Gateway))
-            .await
-            .map_err(|problem| StartError::Gateway { port: gateway.port, problem })?;
+        let (listener, addr) = self.bind(ListenerKind::Gateway).await?;
         let at = host_port(&gateway.host, addr.port());
         log.info(format_args!("Gateway name is {}", gateway.name));
         log.info(format_args!("Listening for gateways connections on {at}"));
@@ -59,10 +56,7 @@ impl Server {
     /// The INFO for other clusters.
     fn gateway_info(&self, options: &Options, port: i64) -> Result<ServerInfo, StartError> {
         let (client, gateway) = (self.0.ctx.info.load(), &options.gateway);
-        let (mut host, port) =
-            advertised(options.listener(ListenerKind::Gateway), port, |text, problem| {
-                StartError::GatewayAdvertise { text, problem }
-            })?;
+        let (mut host, port) = advertised(options, ListenerKind::Gateway, port)?;
         if gateway.advertise.is_empty()
             && host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
         {

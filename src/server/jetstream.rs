@@ -1,6 +1,7 @@
 //! Starts and stops JetStream: at startup, at shutdown and on reload.
 
 use super::Server;
+use super::clustering::{can_extend, shares_jetstream};
 use super::room::{budget_memory, cache_room, promisable_memory, reclaim_while_tight, with_room};
 use super::store_dir::{self, StoreDirError};
 use crate::base::container::go_memory_limit;
@@ -15,7 +16,7 @@ use crate::config::feature_flags;
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::options::Options;
 use crate::jetstream::context::Ending;
-use crate::jetstream::errors::ApiError;
+use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::{Context, Identity, JetStream};
 use crate::raft::log::LogError;
@@ -74,6 +75,48 @@ impl JetStreamError {
     }
 }
 
+/// Refuses options with which JetStream cannot start.
+pub(super) fn check(options: &Options) -> Result<(), JetStreamError> {
+    let js = &options.jetstream;
+    let system = options.accounts.iter().find(|one| options.system() == Some(&one.name));
+    // A meta group that spans gateways needs routes, whatever a hub offers.
+    let can_join = !options.routes.is_empty() || options.gateway.port == 0 && can_extend(options);
+    if !js.enabled {
+        Ok(())
+    } else if system.is_some_and(|system| system.jetstream.is_some()) {
+        Err(JetStreamError::SystemAccount)
+    } else if !js.tpm.keys_file.is_empty() {
+        Err(if js.key.is_empty() { JetStreamError::Tpm } else { JetStreamError::KeyAndTpm })
+    } else if shares_jetstream(options) && !can_join {
+        Err(JetStreamError::Routes)
+    } else if shares_jetstream(options) && options.system().is_none() {
+        Err(JetStreamError::NoSystemAccount)
+    } else {
+        Ok(())
+    }
+}
+
+/// Fails if JetStream would refuse a configured account on any machine.
+pub(super) fn foresee_accounts(options: &Options) -> Result<(), JetStreamError> {
+    let js = &options.jetstream;
+    let accounts = options.accounts.iter().filter(|one| js.enabled && one.jetstream.is_some());
+    let exceeds = |max: i64, of: fn(&AccountJetStream) -> i64| {
+        let limits = accounts.clone().flat_map(|one| &one.jetstream).map(|own| of(own).max(0));
+        max >= 0 && limits.fold(0, i64::saturating_add) > max
+    };
+    accounts
+        .clone()
+        .try_for_each(|one| JetStream::check_account_name(&one.name))
+        .map_err(JetStreamError::Accounts)?;
+    if exceeds(js.max_memory, |limits| limits.max_memory) {
+        Err(JetStreamError::Accounts(errors::MEMORY_RESOURCES_EXCEEDED))
+    } else if exceeds(js.max_store, |limits| limits.max_store) {
+        Err(JetStreamError::Accounts(errors::STORAGE_RESOURCES_EXCEEDED))
+    } else {
+        Ok(())
+    }
+}
+
 impl Server {
     /// Recovers the store directory and starts serving, if JetStream is enabled.
     ///
@@ -83,10 +126,9 @@ impl Server {
         if !options.jetstream.enabled {
             return Ok(());
         }
-        let system = options.accounts.iter().find(|one| options.system() == Some(&one.name));
         let claimed =
             self.0.ctx.operator.as_ref().and_then(|op| op.jetstream_of(options.system()?));
-        if claimed.is_some() || system.is_some_and(|system| system.jetstream.is_some()) {
+        if claimed.is_some() {
             return Err(JetStreamError::SystemAccount);
         }
         let (log, clock) = (&self.0.log, self.0.env.clock());
@@ -105,10 +147,6 @@ impl Server {
             log.warn(format_args!(
                 "Temporary storage directory used, data could be lost on system reboot"
             ));
-        }
-        if !options.jetstream.tpm.keys_file.is_empty() {
-            let has_key = !options.jetstream.key.is_empty();
-            return Err(if has_key { JetStreamError::KeyAndTpm } else { JetStreamError::Tpm });
         }
         let lock = store_dir::claim(env, log, &dir).await?;
         let is_account = |name: &str| ctx.accounts.get(name).is_some();
@@ -280,8 +318,6 @@ impl Server {
             ..0 => promisable_memory(&self.0.env),
             configured => configured,
         };
-        let operator = self.0.ctx.operator.clone();
-        let is_removed = move |name: &str| operator.as_ref().is_some_and(|op| op.is_removed(name));
         let adjust = move || {
             let mut refusal = None;
             for (limits, account) in accounts {
@@ -302,7 +338,7 @@ impl Server {
                         drop(jetstream.enable(&account, limits));
                         server.0.mqtt.jetstream_started(Some(&account.name));
                     }
-                    (None, _) if is_removed(&account.name) => jetstream.forget(&account),
+                    (None, _) if server.0.ctx.has_removed(&account) => jetstream.forget(&account),
                     (None, _) => jetstream.refuse(&account),
                 }
             }
@@ -330,7 +366,10 @@ impl Server {
     /// Starts JetStream on a running server. Returns false if only room on the disk is lacking.
     pub(super) async fn restart_jetstream(&self, options: &Options) -> bool {
         self.0.log.info(format_args!("Restarting JetStream"));
-        let started = self.start_jetstream(options).await;
+        let started = match check(options) {
+            Ok(()) => self.start_jetstream(options).await,
+            refused => refused,
+        };
         match &started {
             Ok(()) => self.0.mqtt.jetstream_started(None),
             Err(e) => self.0.log.warn(format_args!("{e}")),

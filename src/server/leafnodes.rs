@@ -63,10 +63,7 @@ impl Server {
         let (options, log) = (self.options(), &self.0.log);
         let leafnode = &options.leafnode;
         if leafnode.port != 0 {
-            let (listener, addr) = self
-                .bind(options.listener(ListenerKind::Leafnode))
-                .await
-                .map_err(|problem| StartError::Leafnode { port: leafnode.port, problem })?;
+            let (listener, addr) = self.bind(ListenerKind::Leafnode).await?;
             let at = host_port(&leafnode.host, addr.port());
             log.info(format_args!("Listening for leafnode connections on {at}"));
             if let Some(tls) = &leafnode.tls {
@@ -117,10 +114,7 @@ impl Server {
     fn leafnode_info(&self, options: &Options, port: i64) -> Result<ServerInfo, StartError> {
         let client = self.0.ctx.info.load();
         let leafnode = &options.leafnode;
-        let (mut host, port) =
-            advertised(options.listener(ListenerKind::Leafnode), port, |text, problem| {
-                StartError::LeafnodeAdvertise { text, problem }
-            })?;
+        let (mut host, port) = advertised(options, ListenerKind::Leafnode, port)?;
         if leafnode.advertise.is_empty()
             && host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
             && let Some(ip) = self.global_addresses().first()

@@ -5,6 +5,7 @@ use crate::base::fs::reason;
 use crate::base::net::{Listener, Stream};
 use crate::base::tasks::panics;
 use crate::config::listener::{ListenerKind, ListenerOptions};
+use crate::config::options::Options;
 use crate::conn::{Context, client, websocket};
 use crate::monitor::Port;
 use crate::mqtt;
@@ -31,16 +32,11 @@ impl Server {
             return Ok(());
         }
         let block = options.listener(ListenerKind::Client);
-        let (listener, addr) = self.bind(block).await.map_err(|problem| StartError::Listen {
-            hostport: host_port(block.host, if block.port == -1 { 0 } else { block.port }),
-            problem,
-        })?;
+        let (listener, addr) = self.bind(ListenerKind::Client).await?;
         self.0.monitor.set_accepting(true);
         self.announce(addr.port());
         let mut info = Info::clone(&self.0.ctx.info.load());
-        (info.host, info.port) = advertised(block, i64::from(addr.port()), |text, problem| {
-            StartError::Advertise { text, problem }
-        })?;
+        (info.host, info.port) = advertised(&options, ListenerKind::Client, addr.port().into())?;
         if block.advertise.is_empty() && addr.ip().is_unspecified() {
             self.list_addresses(block.host);
         }
@@ -57,7 +53,7 @@ impl Server {
         if block.port == 0 {
             return Ok(());
         }
-        let (listener, addr) = self.bind(block).await.map_err(StartError::ListenWebsocket)?;
+        let (listener, addr) = self.bind(ListenerKind::Websocket).await?;
         let port = addr.port();
         let (host, tls) = (block.host.to_owned(), block.tls.is_some());
         let mut told = websocket::Listener { host, port, tls, connect_urls: Vec::new() };
@@ -68,9 +64,7 @@ impl Server {
             log.warn(format_args!("{text}"));
         }
         told.connect_urls = if !block.advertise.is_empty() {
-            let (host, port) = advertised(block, i64::from(port), |_, problem| {
-                StartError::AdvertiseWebsocket(problem)
-            })?;
+            let (host, port) = advertised(&options, ListenerKind::Websocket, port.into())?;
             vec![host_port(&host, port)]
         } else if addr.ip().is_unspecified() {
             let ips = self.list_addresses(block.host).into_iter();
@@ -98,7 +92,7 @@ impl Server {
         if block.port == 0 {
             return Ok(());
         }
-        let (listener, addr) = self.bind(block).await.map_err(StartError::ListenMqtt)?;
+        let (listener, addr) = self.bind(ListenerKind::Mqtt).await?;
         let scheme = if block.tls.is_some() { "tls" } else { "mqtt" };
         let at = host_port(block.host, addr.port());
         self.0.log.info(format_args!("Listening for MQTT clients on {scheme}://{at}"));
@@ -110,12 +104,14 @@ impl Server {
         Ok(())
     }
 
-    /// Opens a listener; returns it with its address, or an error in upstream's words.
+    /// Opens a listener; returns it with its address.
     pub(super) async fn bind(
         &self,
-        options: ListenerOptions<'_>,
-    ) -> Result<(Listener, SocketAddr), String> {
-        self.listen(options.host, options.port).await
+        kind: ListenerKind,
+    ) -> Result<(Listener, SocketAddr), StartError> {
+        let options = self.options();
+        let block = options.listener(kind);
+        self.listen(block.host, block.port).await.map_err(|e| cannot_listen(kind, block, e))
     }
 
     /// Accepts connections from now on; `serve` serves each in a task of its own. Log lines call them
@@ -139,25 +135,14 @@ impl Server {
 
     /// Opens the monitoring port, if one is configured.
     pub(super) async fn start_monitor(&self) -> Result<(), StartError> {
-        self.listen_for_monitoring().await.map_err(StartError::Monitor)
-    }
-
-    async fn listen_for_monitoring(&self) -> Result<(), String> {
         let options = self.options();
-        let (configured, secure) = match (options.http_port, options.https_port) {
-            (0, 0) => return Ok(()),
-            (http, 0) => (http, false),
-            (0, https) => (https, true),
-            (http, https) => {
-                return Err(format!("can't specify both HTTP ({http}) and HTTPs ({https}) ports"));
-            }
-        };
-        if secure && options.tls.is_none() {
-            return Err("TLS cert and key required for HTTPS".to_owned());
+        let secure = options.https_port != 0;
+        let configured = if secure { options.https_port } else { options.http_port };
+        if configured == 0 {
+            return Ok(());
         }
         let bound = self.listen(&options.http_host, configured).await;
-        let (listener, addr) =
-            bound.map_err(|problem| format!("can't listen to the monitor port: {problem}"))?;
+        let (listener, addr) = bound.map_err(cannot_monitor)?;
         let protocol = if secure { "https" } else { "http" };
         let at = host_port(&options.http_host, addr.port());
         self.0.log.info(format_args!("Starting {protocol} monitor on {at}"));
@@ -211,14 +196,7 @@ impl Server {
     /// Listens on a configured port; -1 lets the system choose one. Returns the listener and its
     /// address, or an error in upstream's words.
     async fn listen(&self, host: &str, configured: i64) -> Result<(Listener, SocketAddr), String> {
-        let wanted = match configured {
-            -1 => 0,
-            n => u16::try_from(n).map_err(|_| format!("listen tcp: address {n}: invalid port"))?,
-        };
-        if host.starts_with('[') {
-            let at = host_port(host, wanted);
-            return Err(format!("listen tcp: address {at}: missing port in address"));
-        }
+        let wanted = port_to_bind(host, configured)?;
         let listener = self.0.env.net().listen(host, wanted).await;
         let bound = listener.and_then(|listener| listener.local_addr().map(|a| (listener, a)));
         bound.map_err(|e| listen_problem(host, wanted, &e))
@@ -297,14 +275,99 @@ impl Server {
     }
 }
 
-/// The address that INFO announces for a listener that is bound to `port`. `error` gets the
-/// configured text and what is wrong with it.
+/// Refuses addresses that no machine can bind or announce, and two listeners on one port.
+pub(super) fn check(options: &Options) -> Result<(), StartError> {
+    use ListenerKind::{Client, Gateway, Leafnode, Mqtt, Route, Websocket};
+    let mut taken = Taken::default();
+    taken.add("prof_port", &options.host, options.prof_port).map_err(StartError::Profiler)?;
+    let monitor = match (options.http_port, options.https_port) {
+        (http, 0) => Ok(http),
+        (0, _) if options.tls.is_none() => Err("TLS cert and key required for HTTPS".to_owned()),
+        (0, https) => Ok(https),
+        (http, https) => Err(format!("can't specify both HTTP ({http}) and HTTPs ({https}) ports")),
+    };
+    let monitor = monitor.map_err(StartError::Monitor)?;
+    taken.add("monitoring", &options.http_host, monitor).map_err(cannot_monitor)?;
+    for kind in [Mqtt, Client, Gateway, Leafnode, Websocket, Route] {
+        let block = options.listener(kind);
+        if block.port != 0 && !(kind == Client && options.dont_listen) {
+            let added = taken.add(kind.name(), block.host, block.port);
+            added.map_err(|problem| cannot_listen(kind, block, problem))?;
+            advertised(options, kind, block.port)?;
+        }
+    }
+    Ok(())
+}
+
+/// The names, hosts and ports of listeners.
+#[derive(Default)]
+struct Taken<'a>(Vec<(&'static str, &'a str, u16)>);
+
+impl<'a> Taken<'a> {
+    fn add(&mut self, name: &'static str, host: &'a str, configured: i64) -> Result<(), String> {
+        let port = if configured == 0 { 0 } else { port_to_bind(host, configured)? };
+        let is_any = |host: &str| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let overlaps = |other: &str| other == host || is_any(other) || is_any(host);
+        let before =
+            self.0.iter().find(|(_, other, at)| port != 0 && *at == port && overlaps(other));
+        if let Some((other, ..)) = before {
+            let at = host_port(host, port);
+            return Err(format!("listen tcp {at}: bind: address already in use by {other}"));
+        }
+        self.0.push((name, host, port));
+        Ok(())
+    }
+}
+
+/// The port to ask the system for, or an error in upstream's words. With 0 the system chooses.
+fn port_to_bind(host: &str, configured: i64) -> Result<u16, String> {
+    let port = match configured {
+        -1 => 0,
+        n => u16::try_from(n).map_err(|_| format!("listen tcp: address {n}: invalid port"))?,
+    };
+    if host.starts_with('[') {
+        let at = host_port(host, port);
+        return Err(format!("listen tcp: address {at}: missing port in address"));
+    }
+    Ok(port)
+}
+
+fn cannot_monitor(problem: String) -> StartError {
+    StartError::Monitor(format!("can't listen to the monitor port: {problem}"))
+}
+
+fn cannot_listen(kind: ListenerKind, block: ListenerOptions<'_>, problem: String) -> StartError {
+    let port = block.port;
+    match kind {
+        ListenerKind::Client => {
+            let hostport = host_port(block.host, if port == -1 { 0 } else { port });
+            StartError::Listen { hostport, problem }
+        }
+        ListenerKind::Websocket => StartError::ListenWebsocket(problem),
+        ListenerKind::Mqtt => StartError::ListenMqtt(problem),
+        ListenerKind::Route => StartError::Cluster { port, problem },
+        ListenerKind::Gateway => StartError::Gateway { port, problem },
+        ListenerKind::Leafnode => StartError::Leafnode { port, problem },
+    }
+}
+
+/// The address that INFO announces for a listener that is bound to `port`.
 pub(super) fn advertised(
-    options: ListenerOptions<'_>,
+    options: &Options,
+    kind: ListenerKind,
     port: i64,
-    error: fn(String, String) -> StartError,
 ) -> Result<(String, i64), StartError> {
-    options.advertised(port).map_err(|e| error(options.advertise.to_owned(), e.to_string()))
+    let block = options.listener(kind);
+    block.advertised(port).map_err(|e| {
+        let (text, problem) = (block.advertise.to_owned(), e.to_string());
+        match kind {
+            ListenerKind::Client | ListenerKind::Mqtt => StartError::Advertise { text, problem },
+            ListenerKind::Websocket => StartError::AdvertiseWebsocket(problem),
+            ListenerKind::Route => StartError::ClusterAdvertise { text, problem },
+            ListenerKind::Gateway => StartError::GatewayAdvertise { text, problem },
+            ListenerKind::Leafnode => StartError::LeafnodeAdvertise { text, problem },
+        }
+    })
 }
 
 /// The resolver's error if no name server answers.

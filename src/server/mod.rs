@@ -3,6 +3,7 @@
 //! ```text
 //! accounts.rs   mappings, exports and imports of accounts
 //! cli.rs        the command line program
+//! check.rs      what a start and `-t` refuse
 //! start.rs      from options to a running server
 //! listeners.rs  opening listeners, accepting clients
 //! leafnodes.rs  the port for leaf nodes, and the hubs of this server
@@ -22,6 +23,7 @@
 //! ```
 
 mod accounts;
+mod check;
 pub mod cli;
 mod clustering;
 mod disk_space;

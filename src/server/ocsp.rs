@@ -1,12 +1,14 @@
 //! OCSP: renews the server's staples and maintains the response cache for peer certificates.
 
 use super::{Server, StartError};
+use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
 use crate::config::Options;
 use crate::conn::Settings;
+use crate::logging::{LogOptions, Logger, Target};
 use crate::ocsp::staple::Writing;
 use crate::ocsp::{Listener, Staple};
-use crate::tls::{ServerTls, TlsOptions};
+use crate::tls::{ServerTls, TlsOptions, load_server_config};
 use tokio::sync::oneshot;
 
 /// The tasks that renew staples.
@@ -34,6 +36,34 @@ pub(super) fn inherit_staples(new: &Settings, former: &Settings) {
     }
 }
 
+/// Refuses `ocsp_peer` where peers present no certificate.
+pub(super) fn check_peers(options: &Options) -> Result<(), StartError> {
+    let Options { tls, websocket, mqtt, leafnode, .. } = options;
+    let mut blocks = [tls, &websocket.tls, &mqtt.tls, &leafnode.tls].into_iter().flatten();
+    match blocks.any(|tls| tls.ocsp_peer.is_some() && !tls.verify) {
+        true => Err(StartError::OcspPeer),
+        false => Ok(()),
+    }
+}
+
+/// Fails if a certificate must be stapled, and its issuer or responder is unknown.
+pub(super) fn foresee_staples(env: &Env, options: &Options) -> Result<(), StartError> {
+    let Options { tls, websocket, mqtt, cluster, gateway, .. } = options;
+    let mut blocks = vec![tls, &websocket.tls, &mqtt.tls];
+    blocks.extend((cluster.port != 0).then_some(&cluster.tls));
+    if gateway.port != 0 {
+        blocks.extend(gateway.gateways.iter().map(|remote| &remote.tls).chain([&gateway.tls]));
+    }
+    let log = Logger::new(env, &LogOptions { target: Target::None, ..LogOptions::default() })?;
+    for block in blocks.into_iter().flatten() {
+        let listener = Listener { kind: "", block, loaded: &load_server_config(env, block)? };
+        if let Some(staple) = Staple::wanted(env, &log, options, listener, &Writing::default())? {
+            staple.check_source()?;
+        }
+    }
+    Ok(())
+}
+
 impl Server {
     /// Staples the loaded certificates as configured, and opens the peer response cache.
     ///
@@ -45,11 +75,7 @@ impl Server {
         let (ctx, settings) = (self.0.ctx.clone(), self.0.ctx.settings.load_full());
         let options = settings.options.clone();
         let all = options.clone();
-        let Options { tls, websocket, mqtt, leafnode, .. } = &*options;
-        let mut blocks = [tls, &websocket.tls, &mqtt.tls, &leafnode.tls].into_iter().flatten();
-        if blocks.any(|tls| tls.ocsp_peer.is_some() && !tls.verify) {
-            return Err(StartError::OcspPeer);
-        }
+        let Options { tls, websocket, mqtt, .. } = &*options;
         // `configure` reads files, so run it on a blocking thread.
         let opening = self.0.tasks.blocking(move || ctx.ocsp.configure(&all));
         opening.await;
@@ -136,7 +162,11 @@ impl Server {
     /// Runs [`Server::start_ocsp`] after a reload. As upstream, a certificate stays in use even if
     /// stapling fails.
     pub(super) async fn restart_ocsp(&self) {
-        if let Err(e) = self.start_ocsp().await {
+        let restarting = async {
+            check_peers(&self.options())?;
+            self.start_ocsp().await
+        };
+        if let Err(e) = restarting.await {
             self.0.log.warn(format_args!("Can't restart OCSP features: {e}"));
         }
     }

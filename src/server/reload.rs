@@ -194,11 +194,7 @@ impl Server {
         let before = self.0.ctx.info.load_full();
         let mut info = start::info(options, settings, &before.server_id, &before.server_name);
         let port = self.client_addr().map_or(before.port, |addr| i64::from(addr.port()));
-        (info.host, info.port) = super::listeners::advertised(
-            options.listener(ListenerKind::Client),
-            port,
-            |text, problem| StartError::Advertise { text, problem },
-        )?;
+        (info.host, info.port) = super::listeners::advertised(options, ListenerKind::Client, port)?;
         info.xkey.clone_from(&before.xkey);
         info.jetstream = before.jetstream;
         info.connect_urls.clone_from(&before.connect_urls);
@@ -241,6 +237,7 @@ impl Server {
         log.set_debug(options.debug);
         log.set_trace(options.trace, options.trace_verbose);
         self.close_surplus_of_accounts();
+        self.leave_removed_accounts();
         self.close_unpinned(running);
         self.close_consoles(before, &options);
         for client in &ctx.registry.all() {
@@ -265,6 +262,13 @@ impl Server {
     fn close_surplus_of_accounts(&self) {
         let ctx = &self.0.ctx;
         ctx.accounts.all().iter().for_each(|account| ctx.close_surplus(account));
+    }
+
+    /// Ends the system's subscriptions in removed accounts, or has their last client's end do so.
+    fn leave_removed_accounts(&self) {
+        let (ctx, Some(system)) = (&self.0.ctx, self.0.system.get()) else { return };
+        let all = ctx.accounts.all();
+        all.iter().filter(|account| ctx.has_removed(account)).for_each(|gone| system.meet(gone));
     }
 
     /// Closes TLS clients whose keys the `pinned_certs` of their listener does not list.

@@ -46,10 +46,7 @@ impl Server {
                 "TLS certificate chain and hostname of solicited routes will not be verified. DO NOT USE IN PRODUCTION!"
             ));
         }
-        let (listener, addr) = self
-            .bind(options.listener(ListenerKind::Route))
-            .await
-            .map_err(|problem| StartError::Cluster { port: cluster.port, problem })?;
+        let (listener, addr) = self.bind(ListenerKind::Route).await?;
         let at = host_port(&cluster.host, addr.port());
         log.info(format_args!("Listening for route connections on {at}"));
         self.0.addresses.lock().cluster = Some(addr);
@@ -116,10 +113,7 @@ impl Server {
         port: i64,
     ) -> Result<ServerInfo, StartError> {
         let cluster = &options.cluster;
-        let (host, port) =
-            advertised(options.listener(ListenerKind::Route), port, |text, problem| {
-                StartError::ClusterAdvertise { text, problem }
-            })?;
+        let (host, port) = advertised(options, ListenerKind::Route, port)?;
         let ip = match cluster.advertise.is_empty() {
             true => String::new(),
             false => format!("nats-route://{}/", host_port(&host, port)),

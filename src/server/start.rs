@@ -1,6 +1,7 @@
 //! Starts a server from its options.
 
-use super::accounts::{self, CompiledAccounts};
+use super::accounts::CompiledAccounts;
+use super::check::{self, Prepared};
 use super::jetstream::JetStreamError;
 use super::{Addresses, Inner, Server, ocsp};
 use crate::auth::authenticator::{Authenticator, Policy};
@@ -19,7 +20,6 @@ use crate::base::tasks::TaskScope;
 use crate::broker::account::{Accounts, GLOBAL_ACCOUNT};
 use crate::broker::{CloseReason, Hub};
 use crate::config::accounts::ImportError;
-use crate::config::diff::not_supported;
 use crate::config::options::Options;
 use crate::config::validate::InvalidOptions;
 use crate::conn::callout::Callout;
@@ -196,14 +196,13 @@ impl Server {
     pub async fn start_with_log(
         env: Env,
         log: Logger,
-        mut options: Options,
+        options: Options,
     ) -> Result<Self, StartError> {
         let (start, start_wall_ns) = (env.clock().now(), env.clock().wall_ns());
-        options.fill_defaults();
-        options.validate()?;
-        refuse_unsupported(&options)?;
-        check_system_account(&options)?;
-        options.admit_guests(|| guest_name(&env));
+        let checker_ids = CheckerIds::default();
+        let Prepared { settings, accounts: compiled, tls_warnings } =
+            check::prepare(&env, options, &checker_ids)?;
+        let options = settings.options.clone();
         let tasks = TaskScope::new();
         // Only JetStream reaches the disk through the hub.
         let operations = usize::try_from(options.jetstream.concurrent_ios).unwrap_or(0);
@@ -226,11 +225,6 @@ impl Server {
         let accounts = Accounts::new(hub.seed, options.system(), servers.announcers(&hub));
         // Cannot fail: the hub is not shared yet.
         let _ = hub.server_name.set(name.clone());
-        let checker_ids = CheckerIds::default();
-        let options = Arc::new(options);
-        let tls = load_tls(&env, &options)?;
-        let tls_warnings = tls.warnings();
-        let settings = settings(&env, options.clone(), tls, &checker_ids, 1)?;
         let mut info = info(&options, &settings, &id.to_string(), &name);
         info.xkey = curve_key.public().to_string();
         hub.cluster.store(Arc::new(info.cluster.clone()));
@@ -277,7 +271,7 @@ impl Server {
             stapling: ocsp::stapling(),
             reloading: tokio::sync::Mutex::new(()),
         }));
-        server.apply(&options, accounts::compile(&options)?);
+        server.apply(&options, compiled);
         Box::pin(server.open_accounts(&options)).await?;
         // Renewal tasks must not outlive a failed start.
         Box::pin(server.start_ocsp())
@@ -343,17 +337,14 @@ impl Server {
     }
 
     async fn open(&self) -> Result<(), StartError> {
+        let options = self.options();
+        check::check_services(&options)?;
         self.write_pid_file()?;
         self.start_profiler().await?;
         self.start_monitor().await?;
         self.start_timers();
         self.find_accounts_on_disk().await;
         self.start_system();
-        let options = self.options();
-        // With gateways, JetStream joins a supercluster-wide meta group, which requires routes.
-        if self.0.ctx.gateways.is_some() && options.jetstream.enabled && options.routes.is_empty() {
-            return Err(JetStreamError::Routes.into());
-        }
         match self.start_jetstream(&options).await {
             Err(e) if e.is_no_room() => {
                 self.0.log.error(format_args!("{e}"));
@@ -409,26 +400,6 @@ impl Server {
                     .warn(format_args!("Rejected {refused} connections due to TLS rate limiting"));
             }
         }
-    }
-}
-
-fn refuse_unsupported(options: &Options) -> Result<(), StartError> {
-    let unsupported = options.unsupported();
-    if unsupported.is_empty() {
-        return Ok(());
-    }
-    let texts: Vec<String> = unsupported.iter().map(not_supported).collect();
-    Err(StartError::Unsupported(texts.join("\n")))
-}
-
-/// Checks that the configured system account exists, even if the system account is turned off.
-fn check_system_account(options: &Options) -> Result<(), StartError> {
-    let name = options.system_account.as_str();
-    let configured = options.accounts.iter().any(|account| account.name == name);
-    let by_jwt = options.operator.is_on();
-    match by_jwt || name.is_empty() || name == GLOBAL_ACCOUNT || configured {
-        true => Ok(()),
-        false => Err(StartError::SystemAccount),
     }
 }
 

@@ -143,9 +143,11 @@ impl System {
     }
 
     /// Serves an account from now on, if it is new, and asks other servers about it. Stops serving
-    /// an account whose JWT was deleted.
+    /// an account that was removed.
     pub fn meet(&self, account: &Arc<Account>) {
-        if self.ctx.operator.as_ref().is_some_and(|operator| operator.is_removed(&account.name)) {
+        // A hook may admit clients to an account that the configuration lacks.
+        let is_hooked = self.ctx.operator.is_none() && account.is_connected();
+        if self.ctx.has_removed(account) && !is_hooked {
             let subs = self.served.lock().remove(&account.id);
             account.sublist.remove_batch(&subs.unwrap_or_default());
         } else if self.serve(account) {

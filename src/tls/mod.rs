@@ -27,5 +27,6 @@ pub use names::{
     cipher_name, curve_names, insecure_suite, parse_min_version, suite_names, version_name,
 };
 pub use options::TlsOptions;
+pub(crate) use own::expiry_in_file;
 pub use own::{issuer, must_be_stapled};
 pub use transport::Transport;

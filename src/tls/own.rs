@@ -78,6 +78,11 @@ impl ServerTls {
         certs.into_iter().flatten().map(|der| der.to_vec()).collect()
     }
 
+    /// The earliest end of any certificate of the block, seconds since the Unix epoch.
+    pub(crate) fn first_expiry(&self) -> Option<i64> {
+        self.own.certs.iter().filter_map(Cert::not_after).min()
+    }
+
     /// Staples this OCSP response to the first certificate.
     pub fn staple(&self, response: Vec<u8>) {
         if let Some(cert) = self.own.certs.first() {
@@ -105,6 +110,13 @@ impl ServerTls {
             self.staple(response);
         }
     }
+}
+
+/// When the certificate that a block would now show to a server expires.
+pub(crate) fn expiry_in_file(env: &Env, opts: &TlsOptions) -> Option<i64> {
+    let file = opts.certs.first().map_or(&opts.cert_file, |pair| &pair.cert_file);
+    let chain = pem::load_roots(env, file).ok()?;
+    Some(PeerCert::parse(chain.first()?).ok()?.not_after)
 }
 
 /// Whether a certificate demands OCSP stapling (RFC 7633).

@@ -4,5 +4,5 @@ mod examples;
 mod exporter;
 mod figures;
 mod latencies;
-mod scrape;
+pub mod scrape;
 mod sites;

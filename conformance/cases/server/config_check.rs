@@ -80,7 +80,9 @@ async fn complaints(cx: &Cx, name: &str) -> (Option<i32>, Vec<String>) {
     let exit = cx.run(&["-t", "-c", name]).await;
     let said = exit.stderr.trim_end();
     let said = said.strip_prefix("nats-server: ").unwrap_or(said);
-    let mut lines: Vec<String> = said.lines().map(str::to_owned).collect();
+    // Hints are only this server's (docs/deviations.md, hints-in-errors).
+    let without_hint = |line: &str| line.split(" (hint: ").next().unwrap_or(line).to_owned();
+    let mut lines: Vec<String> = said.lines().map(without_hint).collect();
     lines.sort();
     (exit.code, lines)
 }
@@ -659,7 +661,7 @@ port: -1, proxies { trusted [ { key: "<U1>" }, { ^key: "bad1" }, { key: "<U2>" }
 => invalid proxy key "bad2"
 
 port: -1, ^authorization { user: user, password: pwd, ^proxy_required: 123 }
-=> runtime error: invalid memory address or nil pointer dereference
+=> maybe runtime error: invalid memory address or nil pointer dereference
 => interface conversion: interface {} is int64, not bool
 
 port: -1, authorization { users [ { user: user, password: pwd, ^proxy_required: 123 } ] }
@@ -676,11 +678,11 @@ port: -1, accounts { A { users [ { nkey: "<U1>", ^proxy_required: 123 } ] } }
 
 port: -1, leafnodes { port: -1, ^authorization { user: user, password: pwd,
   ^proxy_required: 123 } }
-=> runtime error: invalid memory address or nil pointer dereference
+=> maybe runtime error: invalid memory address or nil pointer dereference
 => interface conversion: interface {} is int64, not bool
 
 port: -1, leafnodes { port: -1, ^authorization { nkey: "<U1>", ^proxy_required: 123 } }
-=> runtime error: invalid memory address or nil pointer dereference
+=> maybe runtime error: invalid memory address or nil pointer dereference
 => interface conversion: interface {} is int64, not bool
 
 port: -1, leafnodes { port: -1, authorization { users [ { user: user, password: pwd,

@@ -5,12 +5,15 @@
 //! their own tasks.
 
 mod mem;
+mod names;
 mod outlet;
 mod tcp;
 
 pub use mem::MemNet;
+pub(crate) use names::first_to_answer;
 pub use outlet::{Collector, Outlet};
 
+use super::Clock;
 use super::sim::{Process, SimListener, SimStream};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -49,6 +52,10 @@ pub enum Listener {
     Mem(mem::MemListener),
     /// On a simulated host.
     Sim(SimListener),
+}
+
+fn no_such_host() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, "no such host")
 }
 
 impl Net {
@@ -97,10 +104,14 @@ impl Net {
         }
     }
 
-    /// Connects to `host:port`.
+    /// Connects to the address of `host:port` that answers first.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
         match self {
-            Self::Os => Ok(Stream::Tcp(tcp::TcpStream::connect((host, port)).await?)),
+            Self::Os => {
+                let (clock, addresses) = (Clock::os(), tcp::resolve(host, port).await?);
+                let first = first_to_answer(&clock, &addresses, tcp::TcpStream::connect).await;
+                Ok(Stream::Tcp(first.map_err(|e| e.unwrap_or_else(no_such_host))?))
+            }
             Self::Mem(net) => Ok(Stream::Mem(net.connect(port)?)),
             Self::Sim(process) => self.connect_to(process.resolve(host, port)?).await,
         }

@@ -3,8 +3,9 @@
 //! Code logs in places where it cannot await, so these are ordinary sockets. A write waits for at
 //! most [`WRITE_LIMIT`]: if the collector stops reading, lines are lost, but the server goes on.
 
+use super::{names, no_such_host};
 use std::io::{self, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,17 +44,25 @@ pub enum Outlet {
 impl Outlet {
     pub(super) fn connect(to: &Collector) -> io::Result<Self> {
         match to {
-            Collector::Udp(address) => each_address(address, |to| {
+            Collector::Udp(address) => first_of(&addresses(address)?, |to| {
                 let any = if to.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" };
                 let socket = UdpSocket::bind(any)?;
                 socket.connect(to)?;
                 Ok(Self::Udp(socket))
             }),
-            Collector::Tcp(address) => each_address(address, |to| {
-                let stream = TcpStream::connect_timeout(&to, CONNECT_LIMIT)?;
-                stream.set_write_timeout(Some(WRITE_LIMIT))?;
-                Ok(Self::Tcp(stream))
-            }),
+            Collector::Tcp(address) => {
+                let all = addresses(address)?;
+                let within = |limit| {
+                    first_of(&all, |to| {
+                        let stream = TcpStream::connect_timeout(to, limit)?;
+                        stream.set_write_timeout(Some(WRITE_LIMIT))?;
+                        Ok(Self::Tcp(stream))
+                    })
+                };
+                // Blocking attempts cannot run side by side, so each first gets a short turn.
+                let quick = (all.len() > 1).then(|| within(names::HEAD_START).ok()).flatten();
+                quick.map_or_else(|| within(CONNECT_LIMIT), Ok)
+            }
             Collector::UnixDatagram(path) => {
                 let socket = UnixDatagram::unbound()?;
                 socket.connect(path)?;
@@ -79,13 +88,20 @@ impl Outlet {
     }
 }
 
-/// Returns the first success of `connect` with the addresses of `host:port`, or the last error.
-fn each_address(
-    address: &str,
-    mut connect: impl FnMut(std::net::SocketAddr) -> io::Result<Outlet>,
+/// The addresses of `host:port`.
+fn addresses(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let (host, port) = address.rsplit_once(':').ok_or_else(no_such_host)?;
+    let port = port.parse().map_err(|_| no_such_host())?;
+    Ok(names::in_turns(&names::look_up(host.trim_matches(['[', ']']), port)?))
+}
+
+/// Returns the first success of `connect` with the addresses, or the last error.
+fn first_of(
+    addresses: &[SocketAddr],
+    mut connect: impl FnMut(&SocketAddr) -> io::Result<Outlet>,
 ) -> io::Result<Outlet> {
-    let mut last = io::Error::new(io::ErrorKind::InvalidInput, "no such host");
-    for to in std::net::ToSocketAddrs::to_socket_addrs(address)? {
+    let mut last = no_such_host();
+    for to in addresses {
         match connect(to) {
             Ok(outlet) => return Ok(outlet),
             Err(e) => last = e,

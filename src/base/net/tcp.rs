@@ -1,5 +1,6 @@
 //! TCP connections and listeners, based on tokio.
 
+use super::{names, no_such_host};
 use crate::base::env::open_files_limit;
 use crate::base::limits::{DESCRIPTOR_RESERVE, DESCRIPTOR_RESERVE_SHARE};
 use std::io::{self, IoSlice};
@@ -28,8 +29,7 @@ pub struct TcpListener {
 impl TcpListener {
     pub(super) async fn bind(host: &str, port: u16) -> io::Result<Self> {
         let addrs = resolve(host, port).await?;
-        let no_address = || io::Error::new(io::ErrorKind::InvalidInput, "no such host");
-        Self::bind_one(to_listen_on(&addrs).ok_or_else(no_address)?)
+        Self::bind_one(to_listen_on(&addrs).ok_or_else(no_such_host)?)
     }
 
     fn bind_one(addr: SocketAddr) -> io::Result<Self> {
@@ -93,7 +93,11 @@ fn spare_reserve(descriptor: &impl AsRawFd) -> io::Result<()> {
 }
 
 pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+    if let Ok(ip) = host.parse() {
+        return Ok(vec![SocketAddr::new(ip, port)]);
+    }
+    let host = host.to_owned();
+    tokio::task::spawn_blocking(move || names::look_up(&host, port)).await?
 }
 
 /// Picks the resolved address to bind: like Go, the first IPv4 one, if any. The others are not
@@ -103,7 +107,7 @@ fn to_listen_on(addrs: &[SocketAddr]) -> Option<SocketAddr> {
 }
 
 impl TcpStream {
-    pub(super) async fn connect(to: impl tokio::net::ToSocketAddrs) -> io::Result<Self> {
+    pub(super) async fn connect(to: SocketAddr) -> io::Result<Self> {
         let stream = tokio::net::TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
         Ok(Self(stream))
@@ -187,7 +191,9 @@ mod tests {
             let addr = listener.local_addr().unwrap();
             assert_eq!(addr.ip().to_string(), everywhere);
             for ip in ["127.0.0.1", "::1"] {
-                let _client = TcpStream::connect((ip, addr.port())).await.unwrap();
+                let _client = TcpStream::connect(SocketAddr::new(ip.parse().unwrap(), addr.port()))
+                    .await
+                    .unwrap();
                 assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), ip);
             }
         }

@@ -33,7 +33,7 @@ pub(super) use streams::{Exporters, Importer};
 
 use super::account::Account;
 use super::hub::Hub;
-use crate::base::sorted::SortedMap;
+use crate::base::sorted::{Sort as _, SortedMap};
 use crate::config::accounts::{Export, ExportKind, Import, ImportKind};
 use crate::config::accounts::{Exports, ServiceLatency, ServiceResponse};
 use crate::wire::transform::TransformError;
@@ -192,24 +192,21 @@ impl Account {
         self.links.imports.load_full()
     }
 
-    /// The pending responses from this account's services to other accounts.
-    pub fn pending_responses(&self) -> Vec<PendingResponse> {
+    /// The pending responses from this account's services to other accounts, by their reply subjects.
+    /// Each is copied when its turn comes, unless it has been sent by then.
+    pub fn pending_responses(self: Arc<Self>) -> impl Iterator<Item = PendingResponse> {
         let text = |subject: &[u8]| String::from_utf8_lossy(subject).into_owned();
-        let pending = |(reply, owed): (owed::Reply, owed::Owed)| {
+        let mut replies = self.links.relay.get().map(|relay| relay.debts.all()).unwrap_or_default();
+        replies.order();
+        replies.into_iter().filter_map(move |reply| {
+            let owed = self.links.relay.get()?.debts.get(&reply)?;
             Some(PendingResponse {
                 local_subject: text(&reply),
                 account: owed.requester.upgrade()?.name.clone(),
                 subject: text(&owed.reply),
                 latency: owed.measured.map(|measured| measured.latency.clone()),
             })
-        };
-        self.links
-            .relay
-            .get()
-            .iter()
-            .flat_map(|relay| relay.debts.all())
-            .filter_map(pending)
-            .collect()
+        })
     }
 
     /// Subscribes to the responses of this account's services ahead of the first request. A server that

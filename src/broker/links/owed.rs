@@ -265,10 +265,10 @@ impl Debts {
         self.lock().get(reply).cloned()
     }
 
-    /// All pending responses, with the reply subjects that responders see.
-    pub(super) fn all(&self) -> Vec<(Reply, Owed)> {
+    /// The reply subjects that responders see, of all pending responses.
+    pub(super) fn all(&self) -> Vec<Reply> {
         let state = self.state.lock();
-        state.owed.iter().map(|(token, owed)| (self.reply(*token, owed), owed.clone())).collect()
+        state.owed.iter().map(|(token, owed)| self.reply(*token, owed)).collect()
     }
 
     /// Records a response. Removes the entry after the `last` or only one, and otherwise restarts

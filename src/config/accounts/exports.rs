@@ -182,8 +182,10 @@ fn sampling(item: Item<'_>) -> Result<i32, ConfigError> {
         ValueKind::String(text) if text.trim().eq_ignore_ascii_case("headers") => return Ok(0),
         ValueKind::String(text) => {
             let digits = text.strip_suffix('%').unwrap_or(text);
-            parse_int("Atoi", digits)
-                .map_err(|e| item.error(format!("Failed to parse latency sample: {e}")))?
+            parse_int("Atoi", digits).map_err(|e| {
+                let what = "a percentage such as 50%, or headers";
+                item.takes(what, format!("Failed to parse latency sample: {e}"))
+            })?
         }
         _ => {
             return Err(item.error(format!(

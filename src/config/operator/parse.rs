@@ -28,7 +28,8 @@ pub(in crate::config) fn operators(
                 match element.text() {
                     Ok(name) => names.push(name),
                     Err(_) => {
-                        cx.error(item.error(
+                        cx.error(element.reported_at(item).takes(
+                            "a JWT, or the name of its file",
                             "error parsing operators: unsupported type *conf.token where string \
                              is expected",
                         ));
@@ -277,7 +278,7 @@ pub(in crate::config) fn ocsp(item: Item<'_>, cx: &mut Cx<'_>) -> Result<OcspOpt
             // Upstream expects a type that its own parser never produces, so it refuses every list.
             Some(Key::Urls) => {
                 let message = crate::config::go::conversion(entry.value, "[]string");
-                return Err(typed.error(message));
+                return Err(typed.takes("no value: name one responder with \"url\"", message));
             }
             Some(Key::Url) => ocsp.override_urls = vec![typed.text()?],
             None => {

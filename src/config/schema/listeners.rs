@@ -121,9 +121,12 @@ keys! {
 
     /// `console {}`.
     enum Console in "console" {
-        /// Users may log in; needs `https`, or `http` on a loopback address
+        /// Users may log in; needs `https`, `http` on a loopback address, or `plain_http`
         Login("login"): Bool, default "`false`", reloads Yes, OnlyHere;
-        /// The origins under which a proxy serves the console
+        /// Allow `login` over `http` on any address, as in a container or behind a proxy with TLS.
+        /// The flag `--console_login` sets both
+        PlainHttp("plain_http"): Bool, default "`false`", reloads Yes, OnlyHere;
+        /// The origins under which a proxy, or a host name over `http`, serves the console; no wildcards
         AllowedOrigins("allowed_origins"): Strings, reloads Yes, OnlyHere;
     }
 }

@@ -1,7 +1,7 @@
 //! Connects to another server.
 
 use crate::base::fs::reason;
-use crate::base::net::Stream;
+use crate::base::net::{Stream, first_to_answer};
 use crate::config::options::Options;
 use crate::config::url::Url;
 use crate::conn::context::Context;
@@ -30,22 +30,21 @@ impl Context {
         Ok(addresses)
     }
 
-    /// Connects to the first address that answers within `limit`.
+    /// Connects to the address that answers first. Each has `limit` for that.
     pub(in crate::conn) async fn dial_any(
         &self,
         addresses: &[SocketAddr],
         limit: Duration,
     ) -> Result<Stream, String> {
         let env = &self.hub.env;
-        let mut problem = "no such host".to_owned();
-        for address in addresses {
-            problem = match env.clock().timeout(limit, env.net().connect_to(*address)).await {
-                Some(Ok(stream)) => return Ok(stream),
-                Some(Err(e)) => format!("dial tcp {address}: {}", reason(&e)),
-                None => format!("dial tcp {address}: i/o timeout"),
-            };
-        }
-        Err(problem)
+        let dial = |address: SocketAddr| async move {
+            match env.clock().timeout(limit, env.net().connect_to(address)).await {
+                Some(dialed) => dialed.map_err(|e| format!("dial tcp {address}: {}", reason(&e))),
+                None => Err(format!("dial tcp {address}: i/o timeout")),
+            }
+        };
+        let first = first_to_answer(env.clock(), addresses, dial).await;
+        first.map_err(|problem| problem.unwrap_or_else(|| "no such host".to_owned()))
     }
 
     /// Connects to any address of a URL's host.

@@ -4,6 +4,7 @@
 use crate::config::console::{ConsoleOptions, is_loopback};
 use crate::config::url::Url;
 use crate::config::websocket::WebsocketOptions;
+use std::net::IpAddr;
 
 /// A normalized web origin.
 #[derive(Debug, PartialEq, Eq)]
@@ -76,8 +77,10 @@ pub(super) fn check_console(
 ) -> Result<(), String> {
     let parsed = Origin::parse(origin)?;
     // Any site can point its own name at the loopback address. Only a certificate ties other names
-    // to this server.
-    let own = parsed == Origin::of_server(host, secure) && (secure || is_loopback(&parsed.host));
+    // to this server; an address needs none.
+    let is_address = options.plain_http && parsed.host.parse::<IpAddr>().is_ok();
+    let is_tied = secure || is_loopback(&parsed.host) || is_address;
+    let own = parsed == Origin::of_server(host, secure) && is_tied;
     match own || parsed.is_in(&options.allowed_origins) {
         true => Ok(()),
         false => Err(format!("{origin:.200} is not the console's, nor in its allowed_origins")),

@@ -9,7 +9,7 @@ use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config;
-use crate::jetstream::stream::{STREAM_IDENTITY, identity};
+use crate::jetstream::stream::{STREAM_IDENTITY, TIME_BEFORE, identity};
 use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, Time};
 use crate::wire::headers;
 use serde::{Deserialize, Serialize};
@@ -151,6 +151,12 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
         }
     }
     check_identity(call, &config, &stream.identity())?;
+    if is_named_source
+        && config.opt_start_seq > 1
+        && let Some(time) = stream.time_of(config.opt_start_seq - 1)
+    {
+        call.answer_with(TIME_BEFORE, &time);
+    }
     let created = stream.create_consumer(config, action, pedantic);
     let (consumer, hold) = created.map_err(|error| {
         if error.err_code != errors::consumer_store_failed("").err_code {

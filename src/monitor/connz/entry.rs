@@ -7,7 +7,7 @@ use crate::broker::{Kind, Subscription};
 use crate::conn::client::Snapshot;
 use crate::conn::throttle::Throttled;
 use crate::model::Rate;
-use crate::monitor::json::{Time, uptime};
+use crate::monitor::json::{Lazy, Time, uptime};
 use crate::wire::x509::PeerCert;
 use serde::Serialize;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct Shown {
 }
 
 /// A connection.
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 pub struct Entry {
     cid: u64,
     kind: &'static str,
@@ -70,10 +70,10 @@ pub struct Entry {
     authorized_user: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     account: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    subscriptions_list: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    subscriptions_list_detail: Vec<SubDetail>,
+    #[serde(skip_serializing_if = "Lazy::is_empty")]
+    subscriptions_list: Lazy<'static, String>,
+    #[serde(skip_serializing_if = "Lazy::is_empty")]
+    subscriptions_list_detail: Lazy<'static, SubDetail>,
     #[serde(skip_serializing_if = "String::is_empty")]
     jwt: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -189,22 +189,23 @@ impl SubDetail {
 
 impl Entry {
     /// Builds an entry. `tag` is the account's display name.
-    pub fn new(s: &Snapshot, details: &Details, shown: Shown, tag: String, now: Time) -> Self {
+    pub fn new(s: &Snapshot, details: Details, shown: Shown, tag: String, now: Time) -> Self {
         let end = s.stop_ns.unwrap_or(now.0);
         let closed = s.stop_ns.is_some();
         let global = s.account == GLOBAL_ACCOUNT;
         // As upstream, closed connections omit the global account's name.
         let tagged = shown.auth && !(closed && global);
-        let (mut subscriptions_list, mut subscriptions_list_detail) = (Vec::new(), Vec::new());
-        if shown.subs_detail {
-            let detail = |sub: &Arc<Subscription>| match closed {
-                true => SubDetail::with_account(sub, &s.account, tag.clone(), s.cid),
-                false => SubDetail::new(sub, s.cid),
-            };
-            subscriptions_list_detail = details.subs.iter().map(detail).collect();
-        } else if shown.subs {
-            subscriptions_list = details.subs.iter().map(|sub| text(sub.subject())).collect();
-        }
+        let (detailed, plain) = match shown.subs_detail {
+            true => (details.subs, Vec::new()),
+            false => (Vec::new(), details.subs),
+        };
+        let (cid, owner) = (s.cid, closed.then(|| (s.account.clone(), tag.clone())));
+        let subscriptions_list = Lazy::new(plain.into_iter().map(|sub| text(sub.subject())));
+        let subscriptions_list_detail =
+            Lazy::new(detailed.into_iter().map(move |sub| match &owner {
+                Some((account, tag)) => SubDetail::with_account(&sub, account, tag.clone(), cid),
+                None => SubDetail::new(&sub, cid),
+            }));
         // As upstream, closed connections show their JWT claims even without `auth`.
         let claims =
             s.profile.as_deref().filter(|_| shown.auth || closed).cloned().unwrap_or_default();

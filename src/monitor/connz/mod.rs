@@ -6,7 +6,7 @@ mod sort;
 pub use entry::{SubDetail, rounded};
 
 use super::Monitor;
-use super::json::Time;
+use super::json::{Lazy, Time};
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::broker::Subscription;
@@ -21,8 +21,8 @@ use std::sync::Arc;
 /// Default page size.
 pub(super) const LIMIT: usize = 1024;
 
-#[derive(Debug, Serialize)]
-struct Connz {
+#[derive(Serialize)]
+struct Connz<'a> {
     server_id: String,
     now: Time,
     num_connections: usize,
@@ -30,7 +30,7 @@ struct Connz {
     offset: usize,
     limit: usize,
     /// `null` where the account asked for does not exist.
-    connections: Option<Vec<Entry>>,
+    connections: Option<Lazy<'a, Entry>>,
 }
 
 /// Which connections are asked for.
@@ -101,7 +101,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.reply(&connz(monitor, &wanted))
 }
 
-fn connz(monitor: &Monitor, wanted: &Wanted<'_>) -> Connz {
+fn connz<'a>(monitor: &'a Monitor, wanted: &Wanted<'_>) -> Connz<'a> {
     let mut connz = Connz {
         server_id: String::new(),
         now: monitor.now(),
@@ -118,14 +118,12 @@ fn connz(monitor: &Monitor, wanted: &Wanted<'_>) -> Connz {
     let (total, mut found) = wanted.find(monitor);
     connz.total = total;
     wanted.sort.sort(&mut found, connz.now);
-    let page = found.iter().skip(wanted.offset).take(wanted.limit);
-    let entry = |s: &Arc<Snapshot>| {
-        let tag = monitor.name_tag(&s.account);
-        Entry::new(s, &wanted.shown.details(monitor, s), wanted.shown, tag, connz.now)
-    };
-    let entries: Vec<Entry> = page.map(entry).collect();
-    connz.num_connections = entries.len();
-    connz.connections = Some(entries);
+    let page = found.into_iter().skip(wanted.offset).take(wanted.limit);
+    let (shown, now) = (wanted.shown, connz.now);
+    connz.num_connections = page.len();
+    connz.connections = Some(Lazy::new(page.map(move |s| {
+        Entry::new(&s, shown.details(monitor, &s), shown, monitor.name_tag(&s.account), now)
+    })));
     connz
 }
 

@@ -4,10 +4,13 @@ use super::assets::Assets;
 use super::seconds;
 use super::text::{Labels, Rows, Text};
 use crate::base::host::Resources;
+use crate::base::sorted::SortedMap;
+use crate::config::listener::ListenerKind;
 use crate::monitor::Monitor;
 use crate::monitor::process;
-use crate::tls::ServerTls;
+use crate::tls::{PeerTls, ServerTls, expiry_in_file};
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -50,9 +53,7 @@ fn server(monitor: &Monitor, text: &mut Text) {
     text.table(&[(labels, ())]).gauge("nats_server_info", help, |()| true);
     let help = "When the configuration was loaded.";
     text.gauge("nats_server_config_load_time_seconds", help, seconds(settings.loaded_ns));
-    let end = settings.tls.as_ref().and_then(ServerTls::not_after);
-    let help = "When the server's certificate expires.";
-    text.gauge("nats_server_certificate_expiry_time_seconds", help, end);
+    certificates(monitor, text);
     text.gauge("nats_server_connections", "Connected clients.", ctx.registry.num_open());
     let max = settings.options.max_conn.max(0);
     text.gauge("nats_server_max_connections", "Most clients that may be connected.", max);
@@ -60,6 +61,52 @@ fn server(monitor: &Monitor, text: &mut Text) {
     text.counter("nats_server_accepted_connections_total", "Connections accepted.", accepted);
     let subscriptions = ctx.accounts.subscriptions();
     text.gauge("nats_server_subscriptions", "Subscriptions.", subscriptions);
+}
+
+/// When the certificates of listeners and of connections to other servers expire.
+fn certificates(monitor: &Monitor, text: &mut Text) {
+    use ListenerKind::{Client, Gateway, Leafnode, Mqtt, Route, Websocket};
+    let (ctx, settings) = (&monitor.ctx, monitor.ctx.settings.load_full());
+    let (options, gateways) = (&settings.options, ctx.gateways.as_ref());
+    let of_peers = |tls: Option<Arc<PeerTls>>| tls.map(|tls| tls.accepts.clone());
+    let mut rows: Rows<i64> = Vec::new();
+    let mut add = |labels: &[(&str, &str)], end: Option<i64>| {
+        rows.extend(end.map(|end| (Labels::new(labels), end)));
+    };
+    for (kind, tls) in [
+        (Client, settings.tls.clone()),
+        (Websocket, settings.websocket.tls.clone()),
+        (Mqtt, settings.mqtt.tls.clone()),
+        (Route, of_peers(ctx.routes.as_ref().and_then(|routes| routes.tls()))),
+        (Gateway, of_peers(gateways.and_then(|gateways| gateways.tls()))),
+        (Leafnode, ctx.leafs.as_ref().and_then(|leafs| leafs.tls.load().as_deref().cloned())),
+    ] {
+        let tls = tls.filter(|_| options.listener(kind).port != 0);
+        add(&[("listener", kind.name())], tls.and_then(|tls| tls.first_expiry()));
+    }
+    let https = settings.monitor_tls.as_ref().filter(|_| options.https_port != 0);
+    add(&[("listener", "monitoring")], https.and_then(ServerTls::first_expiry));
+    // Remotes may share a name, and a series must not repeat.
+    let mut remotes = SortedMap::<_, i64>::new();
+    let mut note = |listener: &'static str, remote: &str, end: Option<i64>| {
+        let Some(end) = end else { return };
+        let first = remotes.entry((listener, remote.to_owned())).or_insert(end);
+        *first = end.min(*first);
+    };
+    for remote in options.gateway.gateways.iter().filter(|remote| remote.tls.is_some()) {
+        let tls = of_peers(gateways.and_then(|gateways| gateways.tls_for(&remote.name)));
+        note("gateway_remote", &remote.name, tls.and_then(|tls| tls.first_expiry()));
+    }
+    for remote in options.leafnode.remotes.iter().filter(|remote| !remote.disabled) {
+        // Each attempt to connect reads the files again, without a reload.
+        let end = remote.tls.as_ref().and_then(|block| expiry_in_file(&ctx.hub.env, block));
+        note("leafnode_remote", remote.urls.first().map_or("", |url| &url.host), end);
+    }
+    for ((listener, remote), end) in &remotes {
+        add(&[("listener", listener), ("remote", remote)], Some(*end));
+    }
+    let help = "When the first certificate of a listener or a remote expires.";
+    text.table(&rows).gauge("nats_server_certificate_expiry_time_seconds", help, |end| *end);
 }
 
 fn traffic(monitor: &Monitor, text: &mut Text) {

@@ -2,14 +2,15 @@
 
 use super::objects::Objects;
 use super::{Args, Keys, SOUND, text, unwritable};
+use crate::base::Env;
 use crate::base::fs::{DirLock, Sharing, reason};
-use crate::base::{Env, json};
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
 use crate::store::file::build::{BuildError, Builder, Message, Place};
 use crate::store::file::layout;
 use crate::store::file::record::RECORD_LEN_MAX;
 use crate::store::message;
 use crate::store::schedules::Schedules;
+use crate::wire::json::{self, Decoder};
 use crate::wire::subject;
 use data_encoding::BASE64;
 use serde::de::{Error, Unexpected, Visitor};
@@ -151,11 +152,15 @@ fn lock(env: &Env, dir: &Path) -> Result<Option<DirLock>, String> {
     super::lock(env, store, Sharing::Shared)
 }
 
-/// A stream's information, as `nats stream info -j` prints it and a backup has it.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Info {
-    config: Option<StreamConfig>,
+/// The configuration in a text, which may also be a stream's information, as `nats stream info -j`
+/// prints it and a backup has it.
+fn decode(text: &[u8]) -> Result<StreamConfig, String> {
+    json::check(text).map_err(|e| e.to_string())?;
+    let members = json::members(text).unwrap_or_default();
+    let inner = members.iter().find(|(key, _)| key.eq_ignore_ascii_case("config"));
+    // `meta.inf` has the time of creation beside the configuration.
+    let decoder = Decoder { strict: true, also: &["Created"], ..Decoder::default() };
+    decoder.decode(inner.map_or(text, |(_, config)| config)).map_err(|e| e.to_string())
 }
 
 fn config(env: &Env, args: &Args) -> Result<StreamConfig, String> {
@@ -165,12 +170,7 @@ fn config(env: &Env, args: &Args) -> Result<StreamConfig, String> {
     let (mut content, mut text) = (&content[..], Vec::new());
     let read = text::utf8(&mut content).and_then(|mut content| content.read_to_end(&mut text));
     read.map_err(|e| format!("{file}: {}", reason(&e)))?;
-    let config = match json::from_slice(&text) {
-        Ok(Info { config: Some(config) }) => Ok(config),
-        Ok(Info { config: None }) => json::from_slice::<StreamConfig>(&text),
-        Err(e) => Err(e),
-    };
-    let config = config.map_err(|e| format!("{file}: {e}"))?;
+    let config = decode(&text).map_err(|e| format!("{file}: {e}"))?;
     let name = config.name.as_bytes();
     if !subject::is_valid_literal_subject(name) || name.contains(&b'.') {
         return Err(format!("{file}: no name of a stream: {:?}", config.name));

@@ -77,7 +77,13 @@ impl Listing {
             && !awaited.is_empty()
         {
             let pause = REPEAT_AFTER.get(repeats).copied();
-            let Some(reply) = replies.next(pause.unwrap_or(REPLY_TIMEOUT - silence)).await else {
+            let reply = tokio::select! {
+                biased;
+                // A shutdown waits for this task.
+                () = node.ctx.tasks.cancelled() => break,
+                reply = replies.next(pause.unwrap_or(REPLY_TIMEOUT - silence)) => reply,
+            };
+            let Some(reply) = reply else {
                 let Some(pause) = pause else { break };
                 (repeats, silence) = (repeats + 1, silence + pause);
                 awaited.iter().for_each(ask);

@@ -5,12 +5,12 @@ use crate::base::limits::SOURCE_TEXT_MAX;
 use crate::base::{Mono, json};
 use crate::broker::{Arrival, Posts};
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::stream::STREAM_IDENTITY;
 use crate::jetstream::stream::sourcing::origin_version;
 use crate::jetstream::stream::sourcing::progress::Progress;
 use crate::jetstream::stream::sourcing::request::{
     Answer, Features, Refusal, Requester, SILENCE, Start,
 };
+use crate::jetstream::stream::{STREAM_IDENTITY, TIME_BEFORE};
 use crate::model::{AckPolicy, ConsumerConfig};
 use crate::wire::headers;
 use std::sync::Arc;
@@ -112,7 +112,8 @@ impl Origin {
         state.is_durable = answer.config.is_some_and(|config| !config.durable_name.is_empty());
         if let Some(identity) = headers::value(arrival.headers, STREAM_IDENTITY.as_bytes()) {
             let identity = cut(&String::from_utf8_lossy(identity)).to_owned();
-            if !state.identity.is_empty() && state.identity != identity {
+            let is_new = !state.identity.is_empty() && state.identity != identity;
+            if is_new && !self.is_restored(state, arrival) {
                 self.report_recreated();
                 state.is_mixed = self.is_mirror;
                 if !self.is_mirror {
@@ -148,6 +149,14 @@ impl Origin {
         if let Some((early, _held)) = state.early.take() {
             self.receive(state, early.iter(), now, posts);
         }
+    }
+
+    /// Whether a mirror's origin has the very message that the mirror stored last.
+    fn is_restored(&self, state: &State, answer: &Arrival<'_>) -> bool {
+        let theirs =
+            headers::value(answer.headers, TIME_BEFORE.as_bytes()).filter(|_| self.is_mirror);
+        let own = || self.stream.upgrade()?.time_of(state.progress.stream_seq);
+        theirs.is_some_and(|theirs| own().is_some_and(|own| own.as_bytes() == theirs))
     }
 
     /// Checks that the response describes a usable consumer.
