@@ -94,6 +94,11 @@ impl From<hyper::Error> for WebError {
     }
 }
 
+/// Refuses a URL that [`send`] could never ask.
+pub(crate) fn check(url: &Url) -> Result<(), WebError> {
+    Target::new(url.clone()).map(drop)
+}
+
 /// Sends a request, follows redirects, and reads the whole response. The caller must apply a timeout.
 ///
 /// # Errors

@@ -10,6 +10,7 @@ mod configuration;
 mod console;
 mod extensions;
 mod guards;
+mod inputs;
 mod manual;
 mod metrics;
 mod mqtt5;

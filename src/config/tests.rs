@@ -50,8 +50,8 @@ fn numbers_with_which_nobody_is_served_are_refused() {
 #[test]
 fn seconds_that_are_no_duration_are_refused() {
     let refused = refused("ping_interval: 9223372037");
-    let message = "error parsing ping_interval: time: invalid duration \"9223372037\"";
-    assert!(refused.ends_with(message), "{refused}");
+    let message = "error parsing ping_interval: time: invalid duration \"9223372037\" (hint: ";
+    assert!(refused.contains(message), "{refused}");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use super::accounts::{self, CompiledAccounts};
 use super::start::{self, ListenersTls};
-use super::{JetStreamError, StartError, jetstream, listeners, ocsp, store_dir};
+use super::{JetStreamError, StartError, StoreDirError, jetstream, listeners, ocsp, store_dir};
 use crate::auth::claims;
 use crate::auth::permissions::CheckerIds;
 use crate::base::Env;
@@ -16,6 +16,9 @@ use crate::conn::Settings;
 use crate::logging::{LogError, Target, syslog};
 use crate::operator::AccountError;
 use crate::operator::resolver::FetchError;
+use crate::operator::resolver::directory::StoreError;
+use crate::tls::TlsError;
+use crate::web;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
@@ -29,12 +32,17 @@ pub(super) struct Prepared {
 
 /// `-t`: fails where a start would, and returns the warnings that it would log.
 pub(super) fn check(env: &Env, options: Options) -> Result<Vec<String>, StartError> {
-    let options = prepare(env, options, &CheckerIds::default())?.settings.options;
+    let load_tls = match options.without_certs {
+        true => |_: &Env, _: &Options| Ok(ListenersTls::default()),
+        false => start::load_tls,
+    };
+    let options = prepare(env, options, &CheckerIds::default(), load_tls)?.settings.options;
     check_services(&options)?;
     // A start finds out the rest by doing it.
     if let Target::RemoteSyslog(url) = start::log_options(&options).target {
         syslog::collector(&url)?;
     }
+    foresee_resolver(env, &options)?;
     foresee_system_account(env, &options)?;
     jetstream::foresee_accounts(&options)?;
     if !options.without_certs {
@@ -49,16 +57,14 @@ pub(super) fn prepare(
     env: &Env,
     mut options: Options,
     ids: &CheckerIds,
+    load_tls: fn(&Env, &Options) -> Result<ListenersTls, TlsError>,
 ) -> Result<Prepared, StartError> {
     options.fill_defaults();
     options.validate()?;
     refuse_unsupported(&options)?;
     check_system_account(&options)?;
     options.admit_guests(|| start::guest_name(env));
-    let tls = match options.check_config && options.without_certs {
-        true => ListenersTls::default(),
-        false => start::load_tls(env, &options)?,
-    };
+    let tls = load_tls(env, &options)?;
     let tls_warnings = tls.warnings();
     let settings = start::settings(env, Arc::new(options), tls, ids, 1)?;
     let accounts = accounts::compile(&settings.options)?;
@@ -89,6 +95,19 @@ fn check_system_account(options: &Options) -> Result<(), StartError> {
     match by_jwt || name.is_empty() || name == GLOBAL_ACCOUNT || configured {
         true => Ok(()),
         false => Err(StartError::SystemAccount),
+    }
+}
+
+/// Checks that the resolver's URL can be asked, or that its folder can be made.
+fn foresee_resolver(env: &Env, options: &Options) -> Result<(), FetchError> {
+    match options.operator.resolver.as_ref().filter(|_| options.operator.is_on()) {
+        Some(Resolver::Url(url)) => web::check(url)
+            .map_err(|e| FetchError::Web { url: url.without_secrets(), problem: e.to_string() }),
+        Some(Resolver::Dir(wanted)) if !may_be_folder(env, Path::new(&wanted.dir)) => {
+            let (path, problem) = (wanted.dir.clone(), "not a directory".to_owned());
+            Err(StoreError::Disk { operation: "mkdir", path, problem }.into())
+        }
+        _ => Ok(()),
     }
 }
 
@@ -123,11 +142,16 @@ fn foresee_files(env: &Env, options: &Options) -> Result<(), StartError> {
         may_be_file(env, Path::new(&options.pid_file))
             .map_err(|source| StartError::PidFile { path: options.pid_file.clone(), source })?;
     }
-    if options.jetstream.enabled {
-        let (dir, _) = store_dir::locate(env, &options.store_dir);
-        store_dir::foresee(env, &dir).map_err(JetStreamError::from)?;
+    let (store, _) = store_dir::locate(env, &options.store_dir);
+    match options.jetstream.enabled && !may_be_folder(env, &store) {
+        true => Err(JetStreamError::from(StoreDirError::NoDirectory).into()),
+        false => Ok(()),
     }
-    Ok(())
+}
+
+/// Whether no file is where `path`, or a folder above it, belongs.
+fn may_be_folder(env: &Env, path: &Path) -> bool {
+    path.ancestors().find_map(|path| env.fs().metadata(path).ok()).is_none_or(|found| found.is_dir)
 }
 
 /// Fails if `path` is a folder, or is not in one.

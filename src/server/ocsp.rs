@@ -5,7 +5,7 @@ use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
 use crate::config::Options;
 use crate::conn::Settings;
-use crate::logging::{LogOptions, Logger, Target};
+use crate::logging::Logger;
 use crate::ocsp::staple::Writing;
 use crate::ocsp::{Listener, Staple};
 use crate::tls::{ServerTls, TlsOptions, load_server_config};
@@ -54,7 +54,7 @@ pub(super) fn foresee_staples(env: &Env, options: &Options) -> Result<(), StartE
     if gateway.port != 0 {
         blocks.extend(gateway.gateways.iter().map(|remote| &remote.tls).chain([&gateway.tls]));
     }
-    let log = Logger::new(env, &LogOptions { target: Target::None, ..LogOptions::default() })?;
+    let log = Logger::none(env);
     for block in blocks.into_iter().flatten() {
         let listener = Listener { kind: "", block, loaded: &load_server_config(env, block)? };
         if let Some(staple) = Staple::wanted(env, &log, options, listener, &Writing::default())? {

@@ -201,7 +201,7 @@ impl Server {
         let (start, start_wall_ns) = (env.clock().now(), env.clock().wall_ns());
         let checker_ids = CheckerIds::default();
         let Prepared { settings, accounts: compiled, tls_warnings } =
-            check::prepare(&env, options, &checker_ids)?;
+            check::prepare(&env, options, &checker_ids, load_tls)?;
         let options = settings.options.clone();
         let tasks = TaskScope::new();
         // Only JetStream reaches the disk through the hub.

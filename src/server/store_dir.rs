@@ -71,14 +71,6 @@ pub(super) async fn claim(env: &Env, log: &Logger, dir: &Path) -> Result<DirLock
     }
 }
 
-/// Fails if a file is where the directory, or one above it, belongs.
-pub(super) fn foresee(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
-    match dir.ancestors().find_map(|path| env.fs().metadata(path).ok()) {
-        Some(found) if !found.is_dir => Err(StoreDirError::NoDirectory),
-        _ => Ok(()),
-    }
-}
-
 fn create(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
     let fs = env.fs();
     match fs.metadata(dir) {

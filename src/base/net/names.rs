@@ -133,7 +133,8 @@ mod tests {
                 _ => Ok(to),
             }
         };
-        let all = ["[::1]:1", "[::2]:1", "127.0.0.1:2", "127.0.0.2:3"].map(|a| a.parse().unwrap());
+        let all: [SocketAddr; 4] =
+            ["[::1]:1", "[::2]:1", "127.0.0.1:2", "127.0.0.2:3"].map(|a| a.parse().unwrap());
         let start = clock.now();
         assert_eq!(first_to_answer(&clock, &all, dial).await, Ok(all[3]));
         assert!((2 * HEAD_START..3 * HEAD_START).contains(&clock.now().since(start)));
