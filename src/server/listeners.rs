@@ -288,12 +288,12 @@ pub(super) fn check(options: &Options) -> Result<(), StartError> {
     };
     let monitor = monitor.map_err(StartError::Monitor)?;
     taken.add("monitoring", &options.http_host, monitor).map_err(cannot_monitor)?;
-    for kind in [Mqtt, Client, Gateway, Leafnode, Websocket, Route] {
-        let block = options.listener(kind);
-        if block.port != 0 && !(kind == Client && options.dont_listen) {
-            let added = taken.add(kind.name(), block.host, block.port);
-            added.map_err(|problem| cannot_listen(kind, block, problem))?;
-            advertised(options, kind, block.port)?;
+    for listener in [Mqtt, Client, Gateway, Leafnode, Websocket, Route] {
+        let block = options.listener(listener);
+        if block.port != 0 && !(listener == Client && options.dont_listen) {
+            let added = taken.add(listener.name(), block.host, block.port);
+            added.map_err(|problem| cannot_listen(listener, block, problem))?;
+            advertised(options, listener, block.port)?;
         }
     }
     Ok(())
@@ -336,9 +336,13 @@ fn cannot_monitor(problem: String) -> StartError {
     StartError::Monitor(format!("can't listen to the monitor port: {problem}"))
 }
 
-fn cannot_listen(kind: ListenerKind, block: ListenerOptions<'_>, problem: String) -> StartError {
+fn cannot_listen(
+    listener: ListenerKind,
+    block: ListenerOptions<'_>,
+    problem: String,
+) -> StartError {
     let port = block.port;
-    match kind {
+    match listener {
         ListenerKind::Client => {
             let hostport = host_port(block.host, if port == -1 { 0 } else { port });
             StartError::Listen { hostport, problem }
@@ -354,13 +358,13 @@ fn cannot_listen(kind: ListenerKind, block: ListenerOptions<'_>, problem: String
 /// The address that INFO announces for a listener that is bound to `port`.
 pub(super) fn advertised(
     options: &Options,
-    kind: ListenerKind,
+    listener: ListenerKind,
     port: i64,
 ) -> Result<(String, i64), StartError> {
-    let block = options.listener(kind);
+    let block = options.listener(listener);
     block.advertised(port).map_err(|e| {
         let (text, problem) = (block.advertise.to_owned(), e.to_string());
-        match kind {
+        match listener {
             ListenerKind::Client | ListenerKind::Mqtt => StartError::Advertise { text, problem },
             ListenerKind::Websocket => StartError::AdvertiseWebsocket(problem),
             ListenerKind::Route => StartError::ClusterAdvertise { text, problem },
