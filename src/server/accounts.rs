@@ -1,5 +1,6 @@
 //! Applies the configured accounts: subject mappings, exports and imports.
 
+use super::clustering::shares_jetstream;
 use super::{Server, StartError};
 use crate::base::long_step;
 use crate::base::sorted::SortedSet;
@@ -76,7 +77,7 @@ impl Server {
     /// server with JetStream enabled handles message requests in the requesting account instead.
     fn jetstream_api(&self) -> Option<(Vec<Import>, Arc<Account>)> {
         let ctx = &self.0.ctx;
-        let others = self.shares_jetstream(&ctx.settings.load().options);
+        let others = shares_jetstream(&ctx.settings.load().options);
         let system = ctx.accounts.system().filter(|_| others)?;
         // The first accounts are configured before JetStream starts.
         let is_here = ctx.settings.load().options.jetstream.enabled;
@@ -114,8 +115,11 @@ impl Server {
             let borrows = options.is_some_and(|options| borrows_jetstream(options));
             account.borrows_jetstream.store(borrows && !account.is_system, Ordering::Relaxed);
             if options.is_none() {
+                // Without an operator, the others are accounts that the configuration lacks.
+                let exists = self.0.ctx.operator.is_some() || account.name == GLOBAL_ACCOUNT;
+                let api = api_for(api.as_ref().filter(|_| exists), &account.name);
                 // Cannot fail: the account has only the built-in imports.
-                let _ = account.set_imports(hub, &api_for(api.as_ref(), &account.name));
+                let _ = account.set_imports(hub, &api);
             }
         }
         let mut approvals = Approvals::new(configured);
