@@ -12,7 +12,13 @@ const CAUTIONS: &[fn(&Options) -> Vec<String>] = &[
     |options| Vec::from_iter(options.open_by_mistake()),
     wildcard_origins,
     closed_profiler,
+    open_guards,
 ];
+
+fn open_guards(options: &Options) -> Vec<String> {
+    let text = "permission_guards is warn: users can have the server publish where they may not";
+    Vec::from_iter(options.guards_only_warn.then(|| text.to_owned()))
+}
 
 fn wildcard_origins(options: &Options) -> Vec<String> {
     let wildcards = options.websocket.allowed_origins.iter().filter(|origin| origin.contains('*'));

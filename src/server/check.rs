@@ -49,7 +49,7 @@ pub(super) fn check(env: &Env, options: Options) -> Result<Vec<String>, StartErr
         foresee_files(env, &options)?;
         ocsp::foresee_staples(env, &options)?;
     }
-    Ok(options.cautions())
+    Ok([options.cautions(), options.guard_warnings()].concat())
 }
 
 /// Completes the options, loads their certificates, and compiles users and accounts.

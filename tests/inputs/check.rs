@@ -109,3 +109,17 @@ fn a_check_warns_and_passes() {
         assert!(code == 0 && said.contains(warning), "{said}");
     }
 }
+
+#[test]
+fn a_check_names_the_users_whom_a_guard_may_refuse() {
+    let users = "authorization { users: [
+        {user: app, password: p, permissions: {publish: {deny: 'out.>'}}}
+        {user: private, password: p, permissions: {publish: {deny: 'in.>'}, subscribe: 'in.own.>'}}
+        {user: core, password: p, permissions: {publish: {allow: 'a.>', deny: 'a.b'}}}
+        {user: edge, password: p, permissions: {publish: {deny: '$JS.API.>'}}}] }";
+    let dir = folder(&format!("{JS}, domain: hub }}\nleafnodes {{ port: -1 }}\n{users}"));
+    let (code, said) = run(&dir, "-t -c a.conf");
+    assert_eq!((code, said.matches("user \"").count()), (0, 2), "{said}");
+    assert!(said.contains(r#"user "app" is denied publishing to "out.>""#), "{said}");
+    assert!(said.contains(r#"user "edge" is denied "$JS.API.>", but"#), "{said}");
+}
