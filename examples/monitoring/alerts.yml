@@ -11,11 +11,32 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: Check its process and its monitoring port.
+      - alert: NatsServerRestarted
+        expr: changes(process_start_time_seconds[10m]) > 0 and on (job, instance) nats_server_info
+        labels: { severity: info }
+        annotations:
+          summary: "{{ $labels.instance }} has restarted"
+          description: If that was not planned, read the end of its previous log.
+      - alert: NatsConfigurationReloaded
+        expr: >
+          changes(nats_server_config_load_time_seconds[10m]) > 0
+          unless changes(process_start_time_seconds[10m]) > 0
+        labels: { severity: info }
+        annotations:
+          summary: "{{ $labels.instance }} has reloaded its configuration"
+          description: Its log lists what changed.
+      - alert: NatsVersionsDiffer
+        expr: count by (job) (count by (job, version) (nats_server_info{version!=""})) > 1
+        for: 15m
+        labels: { severity: info }
+        annotations:
+          summary: "The servers of {{ $labels.job }} run {{ $value }} versions"
+          description: Finish the upgrade before you use features of the newest.
       - alert: NatsCertificateExpires
         expr: nats_server_certificate_expiry_time_seconds - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "The certificate of {{ $labels.instance }} for {{ $labels.listener }} expires in {{ $value | humanizeDuration }}"
           description: Replace the files and reload the configuration.
       - alert: NatsConnectionsNearLimit
         expr: nats_server_connections / (nats_server_max_connections > 0) > 0.9
@@ -30,6 +51,19 @@ groups:
         annotations:
           summary: "Connections of {{ $labels.instance }} read too slowly"
           description: /connz?state=closed and the log name them.
+      - alert: NatsStaleConnections
+        expr: increase(nats_server_stale_connections_total[10m]) > 0
+        labels: { severity: info }
+        annotations:
+          summary: "Connections of {{ $labels.instance }} stopped answering pings"
+          description: /connz?state=closed names them. Check the network, and whether their processes hang.
+      - alert: NatsPublishersThrottled
+        expr: rate(nats_account_publish_paused_seconds_total[5m]) > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Rate limits pause clients of {{ $labels.account }} on {{ $labels.instance }}"
+          description: In /connz, publish_rate has their limits and pauses. Slow them, or raise the limit.
       - alert: NatsRouteMissing
         expr: nats_route_peers < max_over_time(nats_route_peers[1h])
         for: 5m
@@ -112,6 +146,21 @@ groups:
         annotations:
           summary: "The stream {{ $labels.stream }} does not reach its origin {{ $labels.origin }}"
           description: The stream's information has the error.
+      - alert: NatsOriginBehind
+        expr: max by (job, account, stream, origin) (nats_stream_origin_lag_messages) > 10000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The stream {{ $labels.stream }} is {{ $value }} messages behind {{ $labels.origin }}"
+          description: Check the links that lead to the origin, and the disk of the stream.
+      - alert: NatsRepeatedElections
+        expr: >
+          max by (job, group, account, stream) (changes(nats_raft_term[10m])) > 2
+          unless max by (job, group, account, stream) (nats_raft_has_leader) == 0
+        labels: { severity: info }
+        annotations:
+          summary: "The Raft group {{ $labels.group }} {{ $labels.stream }} keeps electing leaders"
+          description: Elections without a restart or a request point to a slow disk or network.
       - alert: NatsGroupWithoutLeader
         expr: max by (job, group, account, stream) (nats_raft_has_leader) == 0
         for: 1m
@@ -128,30 +177,35 @@ groups:
         annotations:
           summary: "The stream {{ $labels.stream }} has only {{ $value }} replicas"
           description: A server was evacuated or removed. Once one is free, scale the stream down and up again.
+      # One alert for each server, however many groups it is in.
       - alert: NatsReplicaBehind
         expr: >
-          max by (job, group, account, stream, peer) (
+          count by (job, peer) (
             nats_raft_peer_lag_entries > 1000 or nats_raft_peer_silence_seconds > 30
           )
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.peer }} is behind or silent in {{ $labels.group }} {{ $labels.stream }}"
+          summary: "{{ $labels.peer }} is behind or silent in {{ $value }} Raft groups"
           description: Check that server's routes and disk. One more failure may cost the quorum.
+      # Each server has a consumer of retained MQTT messages, which goes away with it.
       - alert: NatsConsumerWithoutLeader
-        expr: max by (job, account, stream, consumer) (nats_consumer_has_leader) == 0
+        expr: max by (job, account, stream, consumer) (nats_consumer_has_leader{stream!="$MQTT_rmsgs"}) == 0
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} has no leader"
           description: It delivers nothing until a majority of its servers is back.
+      # An MQTT session keeps its messages while its device is away. Failing extensions have their own alerts.
       - alert: NatsConsumerStuck
         expr: >
           max by (job, account, stream, consumer) (
             nats_consumer_pending_messages + nats_consumer_unacknowledged_messages > 0
-            and nats_consumer_leader == 1
+            and nats_consumer_leader{stream!~"[$]MQTT_.*"} == 1
             and changes(nats_consumer_ack_floor_sequence[5m]) == 0
             unless nats_consumer_paused
+            unless nats_consumer_dead_letters_failing == 1
+            unless nats_consumer_deferred_messages >= nats_consumer_max_unacknowledged_messages
           )
         for: 10m
         labels: { severity: warning }
@@ -160,6 +214,85 @@ groups:
           description: >
             Its oldest message stays unacknowledged. Without waiting requests or deliveries, no client
             is running; with redeliveries, a client fails on that message.
+      - alert: NatsConsumerFallsBehind
+        expr: >
+          max by (job, account, stream, consumer) (
+            delta(nats_consumer_pending_messages{stream!~"[$]MQTT_.*"}[5m]) > 25
+            and nats_consumer_leader == 1
+            and changes(nats_consumer_ack_floor_sequence[5m]) > 0
+          )
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} falls behind by {{ $value | humanize }} messages in five minutes"
+          description: Messages come faster than its clients finish them. Add workers.
+      # Messages that are out of deliveries stay in this count, so it must also change.
+      - alert: NatsConsumerRedelivers
+        expr: >
+          max by (job, account, stream, consumer) (
+            nats_consumer_redelivered_messages{stream!~"[$]MQTT_.*"} > 0
+            and nats_consumer_unacknowledged_messages > 0
+            and changes(nats_consumer_redelivered_messages[5m]) > 0
+            and nats_consumer_leader == 1
+          )
+        for: 15m
+        labels: { severity: info }
+        annotations:
+          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} keeps delivering messages again"
+          description: Its clients reject them, or take longer than ack_wait.
+      - alert: NatsConsumerPaused
+        expr: max by (job, account, stream, consumer) (nats_consumer_pending_messages > 0 and nats_consumer_paused)
+        for: 15m
+        labels: { severity: info }
+        annotations:
+          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} is paused with {{ $value }} messages waiting"
+          description: Resume it, or wait until the pause ends.
+
+  - name: nats-extensions
+    rules:
+      - alert: NatsExtensionOff
+        expr: >
+          max by (job, account, stream, consumer) (
+            nats_stream_extensions_active == 0 or nats_consumer_extensions_active == 0
+          )
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.stream }} {{ $labels.consumer }} works without an extension that it asks for"
+          description: In /jsz, ext says why. Correct the key, or move the leader off upstream's server.
+      - alert: NatsDeadLettersNotStored
+        expr: max by (job, account, stream, consumer) (nats_consumer_dead_letters_failing) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} cannot store dead letters"
+          description: Their messages stay unacknowledged. Let a stream take $DLQ.>, and give it room.
+      - alert: NatsDeadLettersMissed
+        expr: max by (job, account, stream, consumer) (increase(nats_consumer_dead_letters_missed_total[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} has lost messages before their dead letters were stored"
+          description: A limit, a purge or a delete removed them from the stream.
+      - alert: NatsKeysBlocked
+        expr: >
+          max by (job, account, stream, consumer) (
+            nats_consumer_deferred_messages >= nats_consumer_max_unacknowledged_messages
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} is at its limit of {{ $value }} messages that wait for their keys"
+          description: Terminate the oldest unacknowledged message, or raise max_ack_pending.
+      - alert: NatsStreamRateLimited
+        expr: >
+          sum by (job, account, stream) (
+            increase(nats_stream_rate_refused_messages_total[10m])
+            + increase(nats_stream_rate_dropped_messages_total[10m])
+          ) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The rate limit of the stream {{ $labels.stream }} keeps messages out"
+          description: Slow its publishers, or raise ext.rate. Those that ask for no ack do not learn of the loss.
 
   - name: nats-latencies
     rules:

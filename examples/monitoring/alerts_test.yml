@@ -241,7 +241,214 @@ tests:
       - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
+          - { labels: '{alertname="NatsConsumerPaused",consumer="paused"}', value: 1 }
           - { labels: '{alertname="NatsConsumerStuck",consumer="bad"}', value: 1 }
+  - name: a restart and a reload, each once
+    interval: 1m
+    input_series:
+      - { series: 'nats_server_info{instance="restarted"}', values: 1x30 }
+      - { series: 'process_start_time_seconds{instance="restarted"}', values: 1x15 9x15 }
+      - { series: 'nats_server_config_load_time_seconds{instance="restarted"}', values: 1x15 9x15 }
+      - { series: 'nats_server_info{instance="reloaded"}', values: 1x30 }
+      - { series: 'process_start_time_seconds{instance="reloaded"}', values: 1x30 }
+      - { series: 'nats_server_config_load_time_seconds{instance="reloaded"}', values: 1x15 9x15 }
+      - { series: 'nats_server_info{instance="good"}', values: 1x30 }
+      - { series: 'process_start_time_seconds{instance="good"}', values: 1x30 }
+      - { series: 'nats_server_config_load_time_seconds{instance="good"}', values: 1x30 }
+      - { series: 'process_start_time_seconds{instance="other"}', values: 1x15 9x15 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsServerRestarted",instance="restarted"}', value: 1 }
+          - { labels: '{alertname="NatsConfigurationReloaded",instance="reloaded"}', value: 1 }
+  - name: two versions in one cluster
+    interval: 1m
+    input_series:
+      - { series: 'nats_server_info{job="bad",instance="n1",version="1"}', values: 1x30 }
+      - { series: 'nats_server_info{job="bad",instance="n2",version="2"}', values: 1x30 }
+      - { series: 'nats_server_info{job="good",instance="n1",version="3"}', values: 1x30 }
+      - { series: 'nats_server_info{job="good",instance="n2",version="3"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsVersionsDiffer",job="bad"}', value: 1 }
+  - name: a new stale connection
+    interval: 1m
+    input_series:
+      - { series: 'nats_server_stale_connections_total{instance="bad"}', values: 0x15 1x15 }
+      - { series: 'nats_server_stale_connections_total{instance="good"}', values: 3x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsStaleConnections",instance="bad"}', value: 1 }
+  - name: clients that are paused half of the time
+    interval: 1m
+    input_series:
+      - { series: 'nats_account_publish_paused_seconds_total{account="bad"}', values: 0+30x30 }
+      - { series: 'nats_account_publish_paused_seconds_total{account="good"}', values: 0+1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsPublishersThrottled",account="bad"}', value: 1 }
+  - name: an origin that is far ahead
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_origin_lag_messages{origin="bad"}', values: 50000x30 }
+      - { series: 'nats_stream_origin_lag_messages{origin="good"}', values: 9x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsOriginBehind",origin="bad"}', value: 1 }
+  - name: many elections, but not one
+    interval: 1m
+    input_series:
+      - { series: 'nats_raft_term{group="bad"}', values: 0+1x30 }
+      - { series: 'nats_raft_term{group="good"}', values: 1x15 2x15 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsRepeatedElections",group="bad"}', value: 1 }
+  - name: a dead server once for all its groups, and not for its consumer of retained messages
+    interval: 1m
+    input_series:
+      - { series: 'nats_raft_peer_silence_seconds{peer="bad",group="a"}', values: 0+60x30 }
+      - { series: 'nats_raft_peer_silence_seconds{peer="bad",group="b"}', values: 0+60x30 }
+      - { series: 'nats_consumer_has_leader{stream="$MQTT_rmsgs",consumer="index"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsReplicaBehind",peer="bad"}', value: 1 }
+  - name: a stuck consumer, but not that of a sleeping device
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_leader{stream="S",consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{stream="S",consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{stream="S",consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{stream="S",consumer="bad"}', values: 5x30 }
+      - { series: 'nats_consumer_leader{stream="$MQTT_msgs",consumer="device"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{stream="$MQTT_msgs",consumer="device"}', values: 1x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{stream="$MQTT_msgs",consumer="device"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{stream="$MQTT_msgs",consumer="device"}', values: 5x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsConsumerStuck",stream="S",consumer="bad"}', value: 1 }
+  - name: a growing backlog, but not a large or a swinging one
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_leader{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{consumer="bad"}', values: 0+90x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{consumer="bad"}', values: 0+10x30 }
+      - { series: 'nats_consumer_leader{consumer="large"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{consumer="large"}', values: 9000x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{consumer="large"}', values: 0+10x30 }
+      - { series: 'nats_consumer_leader{consumer="swinging"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{consumer="swinging"}', values: 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 0 500 }
+      - { series: 'nats_consumer_ack_floor_sequence{consumer="swinging"}', values: 0+10x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsConsumerFallsBehind",consumer="bad"}', value: 1 }
+  - name: redeliveries, but not messages that ran out of them long ago
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_leader{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_redelivered_messages{consumer="bad"}', values: 1+1x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{consumer="bad"}', values: 3x30 }
+      - { series: 'nats_consumer_leader{consumer="good"}', values: 1x30 }
+      - { series: 'nats_consumer_redelivered_messages{consumer="good"}', values: 4x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{consumer="good"}', values: 3x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsConsumerRedelivers",consumer="bad"}', value: 1 }
+  - name: a pause with messages waiting
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_pending_messages{consumer="bad"}', values: 7x30 }
+      - { series: 'nats_consumer_paused{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{consumer="good"}', values: 0x30 }
+      - { series: 'nats_consumer_paused{consumer="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsConsumerPaused",consumer="bad"}', value: 1 }
+  - name: extensions that are off
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_extensions_active{stream="bad"}', values: 0x30 }
+      - { series: 'nats_stream_extensions_active{stream="good"}', values: 1x30 }
+      - { series: 'nats_consumer_extensions_active{consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_extensions_active{consumer="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsExtensionOff",stream="bad"}', value: 1 }
+          - { labels: '{alertname="NatsExtensionOff",consumer="bad"}', value: 1 }
+  - name: letters that are not stored, and no second alert for their consumer
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_dead_letters_failing{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_leader{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{consumer="bad"}', values: 5x30 }
+      - { series: 'nats_consumer_dead_letters_failing{consumer="good"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsDeadLettersNotStored",consumer="bad"}', value: 1 }
+  - name: a letter that was missed lately
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_dead_letters_missed_total{consumer="bad"}', values: 0x15 1x15 }
+      - { series: 'nats_consumer_dead_letters_missed_total{consumer="good"}', values: 3x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsDeadLettersMissed",consumer="bad"}', value: 1 }
+  - name: blocked keys, and no second alert for their consumer
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_deferred_messages{consumer="bad"}', values: 20x30 }
+      - { series: 'nats_consumer_max_unacknowledged_messages{consumer="bad"}', values: 20x30 }
+      - { series: 'nats_consumer_leader{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{consumer="bad"}', values: 5x30 }
+      - { series: 'nats_consumer_deferred_messages{consumer="good"}', values: 5x30 }
+      - { series: 'nats_consumer_max_unacknowledged_messages{consumer="good"}', values: 20x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsKeysBlocked",consumer="bad"}', value: 1 }
+  - name: a rate limit that drops messages
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_rate_dropped_messages_total{stream="bad"}', values: 0+9x30 }
+      - { series: 'nats_stream_rate_dropped_messages_total{stream="good"}', values: 3x30 }
+      - { series: 'nats_stream_rate_refused_messages_total{stream="bad"}', values: 0x30 }
+      - { series: 'nats_stream_rate_refused_messages_total{stream="good"}', values: 3x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsStreamRateLimited",stream="bad"}', value: 1 }
   - name: a slow ack time
     interval: 1m
     input_series:

@@ -124,6 +124,57 @@ fn consumers_are_steered_and_their_letters_sent_again() {
 }
 
 #[test]
+fn consumers_are_created_edited_and_freed_of_a_message() {
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, .. } = &mut scene;
+    add_stream(client, "S", json!({"num_replicas": 3}));
+    tab.go("streams/A/S");
+    let fields = [("name", "c"), ("filter_subjects", "s.a"), ("max_ack_pending", "1")];
+    tab.prepare("Add consumer", &fields);
+    tab.fill("ack_wait", "1h");
+    tab.confirm("Add consumer");
+    tab.see("h1", "Caught up");
+    // Both kinds of server must take an ack subject that the page has made.
+    for (seq, leader) in [(1, "n1"), (2, "n2")] {
+        client.move_leader("CONSUMER", "S.c", leader);
+        store(client, "s.a", "", format!("poison {seq}"));
+        pull(client, "S.c", "");
+        tab.see("[data-key='Oldest unacknowledged message']", &format!("poison {seq}"));
+        tab.act("Terminate", &[("confirm", &seq.to_string())]);
+        eventually("the message is given up", || {
+            (info(client, "CONSUMER.INFO.S.c")["ack_floor"]["stream_seq"] == seq).then_some(())
+        });
+    }
+    ["third", "fourth"].iter().for_each(|payload| store(client, "s.a", "", payload));
+    pull(client, "S.c", "");
+    tab.finds("ack-limit", "max_ack_pending of 1");
+    tab.act("Delete message", &[("confirm", "3")]);
+    assert_eq!(client.api("STREAM.MSG.GET.S", &json!({"seq": 3}))["error"]["err_code"], 10037);
+
+    tab.act("Edit", &[("max_ack_pending", "50"), ("filter_subjects", "s.a s.b")]);
+    let config = &info(client, "CONSUMER.INFO.S.c")["config"];
+    assert_eq!(config["filter_subjects"], json!(["s.a", "s.b"]));
+    assert_eq!(config["max_ack_pending"], 50);
+    assert_eq!(config["ack_wait"], 3_600_000_000_000_u64);
+
+    // Creating never overwrites.
+    tab.go("consumers");
+    tab.prepare("Create", &[("name", "c")]);
+    tab.click("Create");
+    tab.see("dialog .notice", "already exists");
+    tab.click("Cancel");
+
+    // In a small window, the field that enables the button is in sight with it.
+    let window = json!({"width": 1280, "height": 600, "deviceScaleFactor": 1, "mobile": false});
+    tab.call("Emulation.setDeviceMetricsOverride", window);
+    tab.go("streams/A/S");
+    tab.prepare("Edit", &[]);
+    let in_sight = "((field) => { const {x, y} = field.getBoundingClientRect(); \
+        return document.elementFromPoint(x + 9, y + 9) === field })(document.querySelector('[name=confirm]'))";
+    assert_eq!(tab.eval(in_sight), true);
+}
+
+#[test]
 fn keys_and_objects_are_put_and_deleted() {
     let Some(mut scene) = Scene::of("a") else { return };
     let Scene { tab, client, .. } = &mut scene;

@@ -129,6 +129,28 @@ impl Tab {
         self.see("h1", "Overview");
     }
 
+    /// Reloads the page, until it is drawn.
+    #[track_caller]
+    pub fn reload(&mut self) {
+        self.eval("window.isPrevious = true");
+        self.call("Page.reload", json!({}));
+        self.until("!window.isPrevious && document.querySelector('#bar button')");
+    }
+
+    /// Waits until the findings of the overview have one of this kind with this text.
+    #[track_caller]
+    pub fn finds(&mut self, kind: &str, text: &str) {
+        self.see(&format!(".finding[data-kind={kind}] strong"), text);
+    }
+
+    /// Waits until the first cells of the rows have these texts.
+    #[track_caller]
+    pub fn lists(&mut self, texts: &[impl ToString]) {
+        let texts = json!(texts.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let cells = "[...document.querySelectorAll('td:first-child')].map((c) => c.textContent)";
+        self.until(&format!("{cells}.join() === {texts}.join()"));
+    }
+
     /// Follows a link to a screen, such as `streams/A/ORDERS?tab=messages`, until it is drawn.
     #[track_caller]
     pub fn go(&mut self, address: &str) {

@@ -62,9 +62,7 @@ fn sequences_are_exact_and_pages_pass_gaps() {
         );
     }
     let listed = |tab: &mut Tab, sequences: Vec<u64>| {
-        let texts: Vec<String> = sequences.iter().map(|n| (FIRST + n).to_string()).collect();
-        let cells = "[...document.querySelectorAll('td:first-child')].map((c) => c.textContent)";
-        tab.until(&format!("{cells}.join() === '{}'", texts.join(",")));
+        tab.lists(&sequences.iter().map(|n| FIRST + n).collect::<Vec<_>>());
     };
     tab.go("streams/A/S");
     tab.see("dd", &FIRST.to_string());

@@ -1,17 +1,12 @@
 //! Each finding is provoked, and then seen on the overview.
 
 use super::browser::{Tab, with_text};
-use super::scene::{Scene, add_consumer, add_stream, pull, store};
+use super::scene::{Scene, add_consumer, add_stream, pull, single, store};
 use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server, eventually, free_port};
 use rustix::process::Signal;
 use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
-
-#[track_caller]
-fn finds(tab: &mut Tab, kind: &str, text: &str) {
-    tab.see(&format!(".finding[data-kind={kind}]"), text);
-}
 
 /// Writes `cert.pem`, which expires in three days, and `key.pem`.
 pub fn write_certificate(dir: &Path) {
@@ -46,16 +41,12 @@ fn a_stuck_consumer_is_found_with_its_reason() {
     pull(client, "S.again", "");
     // An account's user reads the API, and the system account the leaders' JSZ.
     for next_user in ["sys", "a"] {
-        finds(
-            &mut tab,
-            "no-puller",
-            "idle of S has a backlog of 3 messages, and nobody has pulled",
-        );
-        finds(&mut tab, "paused", "paused of S is paused");
-        finds(&mut tab, "no-listener", "deaf of S has a backlog of 3 messages, and nobody listens");
-        finds(&mut tab, "ack-limit", "full of S has reached its max_ack_pending of 1, with 2");
-        finds(&mut tab, "redelivering", "again of S is delivering 1 message again");
-        finds(&mut tab, "filter", "astray of S filters for other.>");
+        tab.finds("no-puller", "idle of S has a backlog of 3 messages, and nobody has pulled");
+        tab.finds("paused", "paused of S is paused");
+        tab.finds("no-listener", "deaf of S has a backlog of 3 messages, and nobody listens");
+        tab.finds("ack-limit", "full of S has reached its max_ack_pending of 1, with 2");
+        tab.finds("redelivering", "again of S is delivering 1 message again");
+        tab.finds("filter", "astray of S filters for other.>");
         assert!(!tab.text().contains("well of S"));
         tab.click("Log out");
         tab.log_in(next_user);
@@ -80,27 +71,27 @@ fn limits_clients_and_certificates_are_found() {
     );
     let Some(mut scene) = Scene::with(&config, &websocket, "sys") else { return };
     let Scene { tab, client, servers } = &mut scene;
-    finds(tab, "certificate", "certificate of n1 for WebSocket expires in 3 days");
+    tab.finds("certificate", "certificate of n1 for WebSocket expires in 3 days");
 
     add_stream(client, "FULL", json!({"max_msgs": 2, "discard": "new"}));
     add_stream(client, "COPY", json!({"subjects": [], "mirror": {"name": "NONE"}}));
     (0..2).for_each(|_| store(client, "full.a", "", vec![0; 450_000]));
-    finds(tab, "stream-full", "Account A: Stream FULL is at 100% of its max_msgs: 2 of 2");
-    finds(tab, "account-full", "Account A uses 85% of its disk");
-    finds(tab, "server-full", "uses 85% of its disk");
-    finds(tab, "source", "Stream COPY");
+    tab.finds("stream-full", "Account A: Stream FULL is at 100% of its max_msgs: 2 of 2");
+    tab.finds("account-full", "Account A uses 85% of its disk");
+    tab.finds("server-full", "uses 85% of its disk");
+    tab.finds("source", "Stream COPY");
 
     let named = |server: &Server, name: &str, pass: &str| {
         Client::try_connect(server.port, &json!({"user": "a", "pass": pass, "name": name}))
     };
     assert!(named(&servers[1], "forgetful", "wrong").is_err());
-    finds(tab, "dropped", "Authentication Failure");
+    tab.finds("dropped", "Authentication Failure");
 
     let mut sleeper = named(&servers[0], "sleeper", "a").unwrap();
     sleeper.subscribe("much");
     sleeper.flush();
     (0..32).for_each(|_| client.publish("much", "", "", vec![0; 1_000_000]));
-    finds(tab, "slow", "Account A: Client sleeper on n1 reads too slowly");
+    tab.finds("slow", "Account A: Client sleeper on n1 reads too slowly");
 
     let mut flooder = named(&servers[1], "flooder", "a").unwrap();
     let found = with_text("[data-kind=flood]", "Client flooder on n2 sends most of all messages");
@@ -112,6 +103,7 @@ fn missing_servers_and_leaders_are_found() {
     let Some(mut scene) = Scene::of("sys") else { return };
     let Scene { tab, client, servers } = &mut scene;
     add_stream(client, "S", json!({"num_replicas": 3}));
+    (0..4).for_each(|n| add_consumer(client, "S", &format!("c{n}"), json!({})));
     tab.see(".blank", "Nothing is wrong");
 
     eventually("a reload can be told from the start", || {
@@ -119,16 +111,29 @@ fn missing_servers_and_leaders_are_found() {
         (!["0s", "1s", "2s"].contains(&uptime.as_str()?)).then_some(())
     });
     servers[1].signal(Signal::HUP);
-    finds(tab, "reloaded", "Server n2 reloaded");
+    tab.finds("reloaded", "Server n2 reloaded");
 
     servers[2].stop();
-    finds(tab, "silent", "Server n3 has been silent");
-    finds(tab, "replica-behind", "Stream S has a replica on n3");
+    tab.finds("silent", "Server n3 has been silent");
+    // What follows from a dead server is listed under it, also for those who only miss its route.
+    for (cause, next_user) in [("silent", "a"), ("routes", "sys")] {
+        for asset in ["Stream S", "Consumer c3 of S"] {
+            tab.see(
+                &format!("[data-kind={cause}] .effect"),
+                &format!("{asset} has a replica on n3"),
+            );
+        }
+        assert_eq!(tab.eval("document.querySelector('[data-kind=replica-behind]')"), json!(null));
+        tab.see(".tile", "2 of 3");
+        tab.click("Log out");
+        tab.log_in(next_user);
+    }
 
     servers[1].stop();
-    finds(tab, "no-meta-leader", "needs 2 of its 3 servers");
-    finds(tab, "no-quorum", "Stream S has no leader: it needs 2 of its 3 replicas");
-    finds(tab, "unhealthy", "Server n1 fails its health check");
+    tab.finds("no-meta-leader", "needs 2 of its 3 servers");
+    let effects = "[data-kind=no-meta-leader] .effect";
+    tab.see(effects, "Stream S has no leader: it needs 2 of its 3 replicas");
+    tab.see(effects, "Server n1 fails its health check");
     tab.go("servers");
     tab.see("tr:nth-child(1)", "Up");
     tab.see("tr:nth-child(2)", "Silent");
@@ -139,9 +144,11 @@ fn missing_servers_and_leaders_are_found() {
     tab.see(".heading", "only on n2 or n3 may be missing");
 
     // A new tab without a login has only what n1 knows.
+    tab.click("Log out");
     tab.open(&servers[0]);
-    finds(tab, "routes", "Server n1 has no route to");
-    finds(tab, "no-meta-leader", "no meta leader");
+    tab.finds("routes", "Server n1 has no route to");
+    tab.finds("no-meta-leader", "no meta leader");
+    tab.see(".tile", "1 of 3");
 
     tab.log_in("sys");
     servers[1].run();
@@ -149,8 +156,22 @@ fn missing_servers_and_leaders_are_found() {
     tab.see(".tile", "3 of 3");
     servers[1].stop();
     servers[1].run();
-    finds(tab, "restarted", "Server n2 restarted");
-    finds(tab, "elected", "Stream S elected");
+    tab.finds("restarted", "Server n2 restarted");
+    tab.see("[data-effect=elected]", "Stream S elected");
+}
+
+#[test]
+fn a_backlog_that_grows_is_found() {
+    let Some((mut tab, _server, mut client)) = single("") else { return };
+    add_stream(&mut client, "S", json!({"storage": "memory"}));
+    add_consumer(&mut client, "S", "slow", json!({}));
+    add_consumer(&mut client, "S", "quick", json!({"filter_subject": "s.rare"}));
+    tab.until_with(&with_text("[data-kind=growing]", "slow of S falls behind"), || {
+        (0..9).for_each(|_| store(&mut client, "s.often", "", "x"));
+        store(&mut client, "s.rare", "", "x");
+        ["S.slow", "S.quick"].iter().for_each(|consumer| pull(&mut client, consumer, "+ACK"));
+    });
+    assert!(!tab.text().contains("quick of S"));
 }
 
 /// What would need other releases or hours of waiting, from documents that a server gave.
@@ -165,7 +186,7 @@ fn findings_are_functions_of_documents() {
          {{name: A, url: 'nats://127.0.0.1:{own}'}}, {{name: B, url: 'nats://127.0.0.1:{other}'}}] }}"
     ));
     tab.open(&server);
-    finds(&mut tab, "gateway", "Server n1 does not reach the cluster B");
+    tab.finds("gateway", "Server n1 does not reach the cluster B");
     assert!(!tab.text().contains("the cluster A"));
     let mut kinds = |second: &str, meta: &str| {
         tab.eval(&format!(

@@ -4,7 +4,7 @@ use super::browser::Tab;
 use super::scene::{LOGIN, add_stream, store};
 use nats_server::auth::nkey::Kind;
 use nats_testkit::jwt::{Key, operator_of};
-use nats_testkit::{JETSTREAM, Server};
+use nats_testkit::{ACCOUNTS, Client, JETSTREAM, Server};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -48,7 +48,49 @@ fn a_token_an_nkey_or_a_credentials_file_logs_in() {
         tab.choose_file(&file);
         tab.confirm("Log in");
         assert_eq!(server.get("/connz?auth=1")["connections"][0]["authorized_user"], user.public);
+        tab.reload();
+        tab.see("#bar", "Log out");
     }
+}
+
+#[test]
+fn two_logins_survive_a_reload_and_nothing_longer() {
+    let Some(mut tab) = Tab::start() else { return };
+    let config = format!("{LOGIN}{JETSTREAM}{ACCOUNTS}authorization {{ timeout: 60 }}");
+    let server = Server::start(&config);
+    let mut guest =
+        Client::connect(server.port, &json!({"user": "a", "pass": "a", "name": "guest"}));
+    add_stream(&mut guest, "S", json!({}));
+    store(&mut guest, "s.a", "", "the payload");
+    tab.open(&server);
+    tab.log_in("a");
+    tab.go("connections");
+    tab.click("guest");
+    // A button for another kind of user asks for one, and the first login stays.
+    tab.prepare("Kick", &[("user", "sys"), ("pass", "sys")]);
+    tab.confirm("Log in");
+    tab.reload();
+    tab.see(".user", "System account");
+    assert_eq!(tab.eval("localStorage.length + sessionStorage.length + document.cookie"), "0");
+    tab.act("Kick", &[("confirm", "guest")]);
+    guest.expect_closed();
+    tab.go("streams/A/S?tab=messages&seq=1");
+    tab.click("Switch the user");
+    tab.see(".payload", "the payload");
+
+    let is_logged_out = |tab: &mut Tab| {
+        tab.reload();
+        tab.see("#bar", "Log in");
+        assert_eq!(tab.eval("sessionStorage.length"), 0);
+    };
+    tab.click("Log out");
+    is_logged_out(&mut tab);
+    tab.act("Log in", &[("user", "a"), ("pass", "a"), ("reload", "leave")]);
+    is_logged_out(&mut tab);
+    // As if the page had been left an hour before it comes back.
+    tab.log_in("a");
+    tab.eval("((now) => Date.now = () => now() - 3_600_000)(Date.now)");
+    is_logged_out(&mut tab);
 }
 
 #[test]

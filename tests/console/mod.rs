@@ -9,5 +9,8 @@ mod scene;
 mod actions;
 mod browsing;
 mod door;
+mod extensions;
 mod findings;
 mod login;
+mod messages;
+mod mqtt;

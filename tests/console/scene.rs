@@ -34,6 +34,15 @@ impl Scene {
     }
 }
 
+/// One server with JetStream and without users, with its console open, and a client.
+pub fn single(config: &str) -> Option<(Tab, Server, Client)> {
+    let mut tab = Tab::start()?;
+    let server = Server::start(&format!("{JETSTREAM}{LOGIN}{config}"));
+    tab.open(&server);
+    let client = server.client("");
+    Some((tab, server, client))
+}
+
 /// Creates a stream that takes `<name in lower case>.>`.
 #[track_caller]
 pub fn add_stream(client: &mut Client, name: &str, settings: Value) {

@@ -64,6 +64,9 @@ fn prometheus_parses_the_dashboards_queries() {
 fn the_examples_and_the_manual_name_what_servers_expose() {
     let (cluster, mut client) = cluster_with_backlog();
     add_consumer(&mut client, "P", json!({"pause_until": "2200-01-01T00:00:00Z"}));
+    let extensions = json!({"ext.dead_letter": "term", "ext.max_ack_pending_per_subject": "1"});
+    add_consumer(&mut client, "E", json!({"metadata": extensions}));
+    client.api_ok("STREAM.CREATE.R", &json!({"name": "R", "metadata": {"ext.rate.msgs": "9"}}));
     client.api_ok("STREAM.CREATE.M", &json!({"name": "M", "mirror": {"name": "S"}}));
     let site = Links::start();
     let _device = site.device("device");

@@ -175,6 +175,10 @@ fn consumers(streams: &Rows<&StreamFigures>, now_ns: i64, text: &mut Text) {
     t.gauge("nats_consumer_dead_letters_pending", help, |c| {
         Some(c.ext.as_ref()?.dead_letter.as_ref()?.pending)
     });
+    let help = "1 while a dead letter could not be stored.";
+    t.gauge("nats_consumer_dead_letters_failing", help, |c| {
+        Some(!c.ext.as_ref()?.dead_letter.as_ref()?.error.is_empty())
+    });
     let help = "Dead letters that a stream has confirmed.";
     t.counter("nats_consumer_dead_letters_stored_total", help, |c| {
         Some(c.ext.as_ref()?.dead_letter.as_ref()?.stored)

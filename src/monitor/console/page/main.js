@@ -1,12 +1,14 @@
 // Starts the console, and draws the screen that the address names, again every few seconds.
 
 import { hearLetters } from './data/letters.js';
+import { leaveLogins, takeLogins } from './data/reload.js';
 import { http, Session } from './data/session.js';
 import { bucket, buckets } from './screens/buckets.js';
 import { connection, connections } from './screens/connections.js';
 import { consumer } from './screens/consumer.js';
 import { consumers } from './screens/consumers.js';
 import { live } from './screens/live.js';
+import { mqtt } from './screens/mqtt.js';
 import { overview } from './screens/overview.js';
 import { server } from './screens/server.js';
 import { servers } from './screens/servers.js';
@@ -24,13 +26,15 @@ import { blank, link, loading, notice } from './ui/widgets.js';
 const SCREENS = {
   'overview 0': overview, 'servers 0': servers, 'servers 1': server, 'connections 0': connections, 'connections 2': connection,
   'streams 0': streams, 'streams 2': stream, 'consumers 0': consumers, 'consumers 3': consumer,
-  'buckets 0': buckets, 'buckets 2': bucket, 'live 0': live,
+  'buckets 0': buckets, 'buckets 2': bucket, 'live 0': live, 'mqtt 0': mqtt,
 };
 /** The pauses between drawings. The first are short, since a rate needs two figures. */
 const PAUSES = [2200, 2500, 5000];
 
 const screen = byId('screen');
-const app = { draw, logIn: () => openLogin(async (credentials) => use(await view.session.logIn(credentials))) };
+const app = { draw, logIn, standby: () => standby };
+/** The login of the other kind, system or account, that the user can switch to. @type {Session | undefined} */
+let standby;
 /** @type {View} */
 let view;
 /** Drawings that have begun, the last one that was shown, and the pauses on this screen. */
@@ -41,9 +45,17 @@ let timer = 0;
 
 /** @param {Session} session */
 function use(session) {
-  view?.session.logOut();
+  const before = [view?.session, standby].filter((one) => one && one !== session);
+  standby = before.find((one) => session.mode !== 'monitor' && one?.mode !== 'monitor' && one?.mode !== session.mode);
+  for (const one of before) if (one !== standby) one?.logOut();
   session.cache.onlate = draw;
   open(session);
+}
+
+/** Switches to the other login if it is of the kind that is needed, and else asks for one. @param {string} needs */
+function logIn(needs) {
+  if (standby?.mode === needs) use(standby);
+  else openLogin(async (credentials) => use(await view.session.logIn(credentials)));
 }
 
 function logOut() {
@@ -110,12 +122,21 @@ async function unknown() {
 }
 
 async function start() {
+  const logins = takeLogins();
+  // A page that is reloaded while it still connects passes them on.
+  addEventListener('pagehide', () => leaveLogins(view ? [view.session, standby].flatMap((one) => (one?.credentials.lasts ? [one.credentials] : [])) : logins));
+  // The browser may bring the page back with its memory.
+  addEventListener('pageshow', takeLogins);
   restoreTheme();
   screen.append(loading());
   const [home, { login }] = await Promise.all([http('../varz'), http('settings')]);
   setClock(Date.parse(home.now));
   const session = new Session(home, login);
-  use(login && !home.auth_required ? await session.logIn({}).catch(() => session) : session);
+  const again = await Promise.all((login ? logins : []).map((credentials) =>
+    session.logIn(credentials).catch((error) => void toast('critical', `You were logged out. ${messageOf(error)}`))));
+  const [first, second] = again.filter((one) => one !== undefined);
+  standby = second;
+  use(first ?? (login && !home.auth_required ? await session.logIn({}).catch(() => session) : session));
   addEventListener('hashchange', () => open(view.session));
   addEventListener('keydown', (event) => onKey(event, view));
   document.addEventListener('visibilitychange', draw);

@@ -13,6 +13,7 @@ type Point = [time: number, value: number];
 type Child = Node | string | number | false | null | undefined | Child[];
 type Tone = 'critical' | 'warning' | 'info' | 'good' | 'plain';
 type Session = import('./data/session.js').Session;
+type Trends = import('./data/trends.js').Trends;
 type View = import('./ui/view.js').View;
 
 interface Message {
@@ -40,6 +41,8 @@ interface Credentials {
   /** The text of a credentials file, or an nkey's seed. */
   file?: string;
   inbox?: string;
+  /** Whether the login survives a reload of the page. */
+  lasts?: boolean;
 }
 
 interface Server {
@@ -54,6 +57,8 @@ interface Server {
   heard?: number;
   /** Whether its start time changed while this tab was open. */
   restarted?: boolean;
+  /** Whether it is `unasked`, and the server that serves the page lacks its route to it. */
+  unrouted?: boolean;
 }
 
 /** A stream or a consumer. */
@@ -74,8 +79,8 @@ interface Account {
   usage: { what: string; used: number; limit: number }[];
 }
 
-/** An entry of CONNZ, with its server and its rates in messages a second. */
-type Connection = Doc & { server: string; serverId: string; account?: string; inRate?: number; outRate?: number };
+/** An entry of CONNZ, with its server, its rates in messages a second, and the share of the time that rate limits pause it. */
+type Connection = Doc & { server: string; serverId: string; account?: string; inRate?: number; outRate?: number; slowed: number };
 
 interface Finding {
   kind: string;
@@ -88,6 +93,12 @@ interface Finding {
   /** The path of the screen that shows more, and its parameters. */
   path: string[];
   params?: Record<string, string>;
+  /** The troubles that it reports, such as `server n3`. */
+  reports?: string[];
+  /** The troubles that would explain it, the likeliest first. */
+  causes?: string[];
+  /** The findings that it explains. */
+  effects?: Finding[];
 }
 
 interface Field {
@@ -99,6 +110,10 @@ interface Field {
   hint?: string;
   required?: boolean;
 }
+
+/** The field of a setting, how its text is read, and how its value is shown. */
+// biome-ignore lint/suspicious/noExplicitAny: each setting has a type of its own
+type Setting = [field: Field, read: (text: string) => unknown, show: (value: any) => string];
 
 /** A change that the user confirms in a dialog. */
 interface Action {

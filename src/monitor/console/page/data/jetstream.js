@@ -20,6 +20,13 @@ export const js = (api, names, body) => ({ subject: ['$JS.API', api, ...names.ma
 /** The key of a figure of a stream or consumer among the trends. @param {string} figure @param {Asset} asset */
 export const trendKey = (figure, { account, stream, name }) => [figure, account, stream, name];
 
+/** Whether a stream, or the stream of a consumer, holds the state of MQTT. @param {Asset} asset */
+export const isMqtt = ({ stream }) => stream.startsWith('$MQTT_');
+
+/** The messages that a stream's rate limit has kept out, or whose dead letters a consumer has missed. @param {Asset} asset */
+export const lostBy = ({ info: { ext } }) =>
+  (ext?.rate ? Number(ext.rate.refused) + Number(ext.rate.dropped) : Number(ext?.dead_letter?.missed ?? 0));
+
 /** What streams sort by: the server's own, such as MQTT's, come last. @param {Asset} stream */
 export const orderOf = ({ name }) => `${Number(name.startsWith('$'))} ${name}`;
 
@@ -260,6 +267,7 @@ function noteStream(session, row) {
   if (row.source === 'leaderless') return row;
   // The low bits are enough for a rate, and exact as a number.
   session.trends.add(trendKey('stored', row), Date.parse(ts), BigInt.asUintN(52, BigInt(state.last_seq)));
+  if (row.info.ext) session.trends.add(trendKey('lost', row), Date.parse(ts), lostBy(row));
   return row;
 }
 
@@ -269,5 +277,6 @@ function noteConsumer(session, row) {
   if (row.source !== 'leader') return row;
   session.trends.add(trendKey('backlog', row), Date.parse(ts), Number(num_pending) + num_ack_pending);
   session.trends.add(trendKey('delivered', row), Date.parse(ts), delivered.consumer_seq);
+  if (row.info.ext) session.trends.add(trendKey('lost', row), Date.parse(ts), lostBy(row));
   return row;
 }

@@ -1,15 +1,18 @@
-// Dead letters: the advisories of messages that a consumer gave up.
+// Dead letters: the messages that a consumer gave up, as `ext.dead_letter` stores them, or as advisories name them.
 
 import { toText } from '../nats/bytes.js';
 import { parse } from '../nats/json.js';
 import { permits } from '../nats/subjects.js';
 import { js } from './jetstream.js';
-import { newest } from './messages.js';
+import { newest, subjects } from './messages.js';
 
 export const ADVISORIES = ['MAX_DELIVERIES', 'MSG_TERMINATED'].map((name) => `$JS.EVENT.ADVISORY.CONSUMER.${name}`);
 /** The most advisories that a tab hears before it asks again, and that it keeps. */
 const HEARD_MAX = 1000;
 export const KEPT_READ = 25;
+
+/** @param {string} cause A value of `ext.dead_letter`. @param {string} [text] What followed +TERM. */
+export const whyOf = (cause, text) => (cause === 'max_deliver' ? 'Out of deliveries' : `Terminated${text ? `: ${text}` : ''}`);
 
 /** Listens for advisories, unless the session does so already. @param {Session} session */
 export async function hearLetters(session) {
@@ -37,9 +40,9 @@ function letterIn({ subject, data }) {
   try {
     const { id, timestamp, stream_seq, deliveries, reason } = parse(toText(data));
     const [kind, stream, consumer] = subject.split('.').slice(4);
-    const why = kind === 'MAX_DELIVERIES' ? 'Out of deliveries' : `Terminated${reason ? `: ${reason}` : ''}`;
+    const cause = kind === 'MAX_DELIVERIES' ? 'max_deliver' : 'term';
     const time = Date.parse(timestamp);
-    return [{ id: String(id), stream, consumer, why, time, seq: BigInt(stream_seq), deliveries: Number(deliveries) }];
+    return [{ id: String(id), stream, consumer, cause, why: whyOf(cause, reason), time, seq: BigInt(stream_seq), deliveries: Number(deliveries) }];
   } catch {
     return [];
   }
@@ -55,4 +58,35 @@ export async function keptLetters(session, { stream, name }) {
   }));
   const keepers = [...new Set(found.flatMap((one) => one.keepers))];
   return { keepers, letters: found.flatMap(({ messages }) => messages.flatMap(letterIn)) };
+}
+
+/**
+ * A page of the letters that a consumer has stored, newest first.
+ * @param {Session} session @param {Asset} consumer @param {number} count
+ * @param {string} [wanted] One of the streams that take them. @param {bigint} [below]
+ */
+export function storedLetters(session, { stream, name }, count, wanted, below) {
+  const subject = `$DLQ.${stream}.${name}.>`;
+  return session.cache.get(`letters ${subject} ${wanted} ${below}`, async () => {
+    /** @type {string[]} */
+    const keepers = (await session.api(js('STREAM.NAMES', [], { subject }))).streams ?? [];
+    const keeper = keepers.find((one) => one === wanted) ?? keepers.at(0);
+    if (!keeper) return { keepers, keeper, total: 0, page: [] };
+    const total = (await subjects(session, keeper, subject)).rows.reduce((sum, [, letters]) => sum + Number(letters), 0);
+    return { keepers, keeper, total, page: total ? await newest(session, keeper, subject, count, below) : [] };
+  }, ({ page }) => 300 * page.length);
+}
+
+/**
+ * Asks until the server has sent all letters again. Returns how many it has sent, and how many remain.
+ * @param {Session} session @param {Outgoing} request
+ */
+export async function replayAll(session, request) {
+  let { replayed, remaining } = await session.api(request);
+  // Messages that fail again become new letters, which must not keep this going.
+  const total = replayed + remaining;
+  for (let last = replayed; last > 0 && remaining > 0 && replayed < total; replayed += last) {
+    ({ replayed: last, remaining } = await session.api(request));
+  }
+  return { replayed, remaining };
 }

@@ -7,19 +7,25 @@ import { ApiError } from './session.js';
 
 const NO_MESSAGE = 10037;
 
-/** @typedef {Message & {seq: bigint, time: number}} Stored */
+/** @typedef {Message & {seq: bigint, time: number, nanos: bigint}} Stored `nanos` is its exact time. */
 
 /** @param {Session} session @param {string} stream @param {Doc} which @returns {Promise<Stored | undefined>} */
 export async function stored(session, stream, which) {
   try {
     const { subject, seq, time, hdrs = '', data = '' } = (await session.api(js('STREAM.MSG.GET', [stream], which))).message;
     const { headers } = decodeHeaders(fromBase64(hdrs));
-    return { subject, seq: BigInt(seq), time: Date.parse(time), headers, data: fromBase64(data ?? '') };
+    const fraction = time.match(/\.(\d+)/)?.[1] ?? '';
+    const nanos = BigInt(Math.floor(Date.parse(time) / 1000)) * 1_000_000_000n + BigInt(fraction.padEnd(9, '0'));
+    return { subject, seq: BigInt(seq), time: Date.parse(time), nanos, headers, data: fromBase64(data ?? '') };
   } catch (error) {
     if (error instanceof ApiError && error.code === NO_MESSAGE) return undefined;
     throw error;
   }
 }
+
+/** The sequence of the first message from a time on; nothing if all are older. @param {Session} session @param {string} stream @param {number} time */
+export const firstFrom = async (session, stream, time) =>
+  (await stored(session, stream, { start_time: new Date(time).toISOString(), next_by_subj: '>' }))?.seq;
 
 /**
  * The newest `count` messages that match `filter` and lie below `before`, newest first.

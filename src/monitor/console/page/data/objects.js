@@ -1,6 +1,6 @@
 // Object stores, in the format of NATS' clients: chunks, and a description under the object's name.
 
-import { concat, toBase64Url, toBytes, toText, uniqueName } from '../nats/bytes.js';
+import { concat, subtle, toBase64Url, toBytes, toText, uniqueName } from '../nats/bytes.js';
 import { parse } from '../nats/json.js';
 import { token } from '../nats/subjects.js';
 import { js } from './jetstream.js';
@@ -25,7 +25,7 @@ export function objectIn(message) {
 }
 
 /** @param {Bytes} bytes */
-const digestOf = async (bytes) => `SHA-256=${toBase64Url(await crypto.subtle.digest('SHA-256', bytes))}`;
+const digestOf = async (bytes) => `SHA-256=${toBase64Url(await subtle('the digest of an object').digest('SHA-256', bytes))}`;
 
 /** @param {number} size */
 function checkSize(size) {

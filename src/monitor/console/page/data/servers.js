@@ -94,6 +94,11 @@ export function servers(session) {
         if (peer) known.set(peer, { name: peer, cluster, state: absent, routes: [], ...known.get(peer), heard: Date.now() });
       }
     }
+    const own = known.get(session.home.server_name);
+    for (const server of known.values()) {
+      const routed = own?.routes.some((route) => route.remote_name === server.name);
+      server.unrouted = server.state === 'unasked' && server.cluster === own?.cluster && !routed && !own.varz?.leafnodes;
+    }
     return [...known.values()].sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
   });
 }

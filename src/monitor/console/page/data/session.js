@@ -46,10 +46,10 @@ export class Session {
   hearsLetters = false;
   /** Whether a server has answered JSZ with a whole account when it was asked for a page of consumers. */
   lacksPages = false;
+  /** Kept to connect again. @type {Credentials} */
+  credentials = {};
   /** @type {Client | undefined} */
   #client;
-  /** Kept only here, to connect again. @type {Credentials} */
-  #credentials = {};
   /** @type {Promise<Client> | undefined} */
   #connecting;
 
@@ -62,7 +62,7 @@ export class Session {
   /** Returns a new session of the user with these credentials. @param {Credentials} credentials */
   async logIn(credentials) {
     const session = new Session(this.home, true);
-    session.#credentials = credentials;
+    session.credentials = credentials;
     session.#client = await Client.connect(credentials);
     const info = await session.api({ subject: '$SYS.REQ.USER.INFO' }).catch(() => undefined);
     session.user = info?.data ?? { user: credentials.user };
@@ -82,6 +82,12 @@ export class Session {
   /** Why the server ended the login for good. */
   get refused() {
     return this.#client?.closed instanceof LoginRefused ? this.#client.closed : undefined;
+  }
+
+  /** What to call the user. @returns {string} */
+  get name() {
+    const { user, user_name } = this.user;
+    return user_name || (user === '[REDACTED]' ? 'Token' : user) || 'Anonymous';
   }
 
   /** The user's account; `-` if the server does not tell. @returns {string} */
@@ -107,7 +113,7 @@ export class Session {
   /** @param {Client} lost */
   async #reconnect(lost) {
     try {
-      const client = await Client.connect(this.#credentials);
+      const client = await Client.connect(this.credentials);
       return (this.#client = client);
     } catch (error) {
       if (error instanceof LoginRefused) throw (lost.closed = error);
@@ -131,7 +137,7 @@ export class Session {
    * @param {string} [subject] The subject that it publishes to.
    */
   obstacle(needs, subject) {
-    if (!this.offersLogin) return 'This needs a login, which the option console { login: true } turns on.';
+    if (!this.offersLogin) return 'This needs a login, which the flag --console_login or the option console { login: true } turns on.';
     if (this.mode === 'monitor') return 'This needs a login.';
     if (needs === 'system' && this.mode !== needs) return 'This needs a user of the system account.';
     if (needs === 'account' && this.mode !== needs) return 'This needs a user of the account itself.';

@@ -36,3 +36,18 @@ export function rates(points) {
     // A restart resets the counter.
     [time, Math.max(0, value - points[at][1]) * 1000 / Math.max(1, time - points[at][0])]);
 }
+
+/**
+ * By how much a counter has grown within `span` before its last point, and in what time. Rare
+ * points reach further back.
+ * @param {Point[]} points @param {number} span
+ */
+export function growth(points, span) {
+  const recent = latest(points, span, 2);
+  const by = recent.slice(1).reduce((sum, [, value], at) => sum + Math.max(0, value - recent[at][1]), 0);
+  return { by, time: recent.length ? recent[recent.length - 1][0] - recent[0][0] : 0 };
+}
+
+/** The points within `span` before the last one, and `least` of them if there are so many. @param {Point[]} points @param {number} span @param {number} least */
+export const latest = (points, span, least) =>
+  points.filter(([time], at) => time >= points[points.length - 1][0] - span || at >= points.length - least);

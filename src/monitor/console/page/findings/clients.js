@@ -1,13 +1,15 @@
 // Who is slow, who floods, and why was a client dropped?
 
 import { nameOf } from '../data/connections.js';
-import { bytes, count, duration, rate } from '../ui/format.js';
+import { bytes, count, duration, percent, rate, rateLimit } from '../ui/format.js';
 import { finding, NEWS, ownedBy } from './finding.js';
 
 /** Pending bytes from which a client is slow. */
 export const SLOW = 1024 * 1024;
 /** Messages a second from which a client floods, if it sends most of all. */
 const FLOOD = 1000;
+/** The share of the time from which the pauses of a rate limit matter. */
+export const SLOWED = 0.1;
 
 /** What to do about a close reason. Other reasons are ordinary. @type {[RegExp, string][]} */
 const REASONS = [
@@ -38,10 +40,25 @@ export function slowFindings(open) {
 /** @param {Connection[]} open */
 export function floodFindings(open) {
   const all = open.reduce((sum, { inRate = 0 }) => sum + inRate, 0);
-  return open.filter(({ inRate = 0 }) => inRate >= FLOOD && inRate > 0.8 * all).flatMap((client) => ownedBy(client, [
+  return open.filter(({ inRate = 0, slowed }) => inRate >= FLOOD && inRate > 0.8 * all && slowed < SLOWED).flatMap((client) => ownedBy(client, [
     finding('flood', 'info', connectionPath(client),
       `Client ${nameOf(client)} on ${client.server} sends most of all messages: ${rate(client.inRate)}.`,
       'If that is not intended, look for a loop in it.')]));
+}
+
+/** The rate limits of a connection, each with whose it is. @param {Connection} connection */
+export const rateLimitsOf = ({ publish_rate = {} }) =>
+  ['connection', 'user', 'account'].filter((whose) => publish_rate[whose]).map((whose) => `${rateLimit(publish_rate[whose])} for its ${whose}`).join(', ');
+
+/** Clients of one user that have the same limits give one finding. @param {Connection[]} open */
+export function slowedFindings(open) {
+  const slowed = open.filter((client) => client.slowed >= SLOWED).sort((a, b) => b.slowed - a.slowed);
+  const alike = Map.groupBy(slowed, (client) => [client.account, client.publish_rate.user && client.authorized_user, rateLimitsOf(client)].join(' '));
+  return [...alike.values()].flatMap(([client, ...others]) => ownedBy(client, [
+    finding('throttled', 'warning', connectionPath(client),
+      `Client ${nameOf(client)} on ${client.server} is paused ${percent(client.slowed)} of the time by a rate limit${
+        others.length ? `, like ${count(others.length, 'other')}` : ''}: ${rateLimitsOf(client)}.`,
+      'All that it sends waits, its acks and requests too. Let it publish more slowly, or raise its publish_rate.')]));
 }
 
 /** @param {Connection[]} closed @param {number} now @returns {Finding[]} */

@@ -1,7 +1,7 @@
 // Is everybody there? What changed, and what expires?
 
 import { bytes, count, duration, percent } from '../ui/format.js';
-import { finding, FULL, NEAR, NEWS } from './finding.js';
+import { finding, FULL, NEAR, NEWS, NO_META_LEADER, serverTrouble, SOME_SERVER, UNNAMED_SERVER } from './finding.js';
 import { behind } from './groups.js';
 
 const DAY = 86_400_000;
@@ -10,7 +10,7 @@ const DAY = 86_400_000;
 export function serverFindings(servers, meta, now) {
   const up = servers.filter(({ state }) => state === 'up');
   return [
-    ...servers.filter(({ state }) => state === 'silent').map((server) => silent(server, now)),
+    ...servers.filter(({ state }) => state === 'silent').map((server) => silent(server, meta, now)),
     ...(meta ? metaGroup(meta, servers) : []),
     ...up.flatMap((server) => [
       ...routes(server, servers, meta), ...storage(server), ...certificates(server, now), ...changes(server, up, now),
@@ -19,26 +19,35 @@ export function serverFindings(servers, meta, now) {
   ];
 }
 
-/** @param {Server} server @param {number} now */
-function silent({ name, varz }, now) {
-  const since = varz ? `has been silent for ${duration(now - Date.parse(varz.now))}` : 'is silent';
-  return finding('silent', 'critical', ['servers', name], `Server ${name} ${since}.`,
+/** @param {Server} server @param {Doc | undefined} meta @param {number} now @returns {Finding} */
+function silent({ name, varz }, meta, now) {
+  // The meta leader hears each server all the time, and this tab only while it asks.
+  const { active } = (meta?.leader && meta.replicas?.find((/** @type {Doc} */ peer) => peer.name === name)) || {};
+  const since = active > 0 ? `has been silent for ${duration(Number(active) / 1e6)}`
+    : varz ? `has been silent for at most ${duration(now - Date.parse(varz.now))}` : 'is silent';
+  const found = finding('silent', 'critical', ['servers', name], `Server ${name} ${since}.`,
     'Check that its process runs, and that the other servers can reach its route port. Streams and consumers that only it holds may be missing from the lists.');
+  return { ...found, reports: [serverTrouble(name), SOME_SERVER] };
 }
 
 /** @param {Doc} meta @param {Server[]} servers */
 function metaGroup(meta, servers) {
   if (!meta.leader) {
     const needed = Math.floor(meta.cluster_size / 2) + 1;
-    return [finding('no-meta-leader', 'critical', ['servers'],
+    const found = finding('no-meta-leader', 'critical', ['servers'],
       `JetStream has no meta leader, which needs ${needed} of its ${meta.cluster_size} servers.`,
-      'Bring the missing servers back. Until then no stream or consumer can be created, changed or listed.')];
+      'Bring the missing servers back. Until then no stream or consumer can be created, changed or listed.');
+    return [{ ...found, reports: [NO_META_LEADER] }];
   }
   const reported = (/** @type {Doc} */ peer) => servers.some(({ name, state }) => name === peer.name && state === 'silent');
   const leads = servers.some(({ name, state }) => name === meta.leader && state === 'up');
   return (leads ? meta.replicas ?? [] : []).filter((/** @type {Doc} */ peer) => behind(peer) && !reported(peer))
-    .map((/** @type {Doc} */ peer) => finding('meta-behind', 'warning', ['servers', peer.name],
-      `Server ${peer.name} ${behind(peer)} in the meta group.`, 'Check its log, its disk and its routes.'));
+    .map((/** @type {Doc} */ peer) => ({
+      ...finding('meta-behind', 'warning', ['servers', peer.name],
+        `Server ${peer.name} ${behind(peer)} in the meta group.`, 'Check its log, its disk and its routes.'),
+      reports: [serverTrouble(peer.name)],
+      causes: [serverTrouble(peer.name)],
+    }));
 }
 
 /** @param {Server} server @param {Server[]} servers @param {Doc | undefined} meta */
@@ -53,8 +62,13 @@ function routes({ name, cluster, routes, varz }, servers, meta) {
   // One configured address may be the server's own.
   if (!lacks.length && !others.length && varz?.cluster.urls?.length > 1) lacks.push('any other server');
   if (!lacks.length) return [];
-  return [finding('routes', 'critical', ['servers', name], `Server ${name} has no route to ${lacks.join(', ')}.`,
-    'Check that they run, and the addresses, credentials and certificates of the routes.')];
+  const found = finding('routes', 'critical', ['servers', name], `Server ${name} has no route to ${lacks.join(', ')}.`,
+    'Check that they run, and the addresses, credentials and certificates of the routes.');
+  // Both ends miss the same route.
+  const gaps = missing.map((other) => `route ${[name, other.name].sort().join(' ')}`);
+  const reports = [...missing.map((other) => serverTrouble(other.name)), ...gaps, SOME_SERVER];
+  return [lacks.length > missing.length ? { ...found, reports: [...reports, UNNAMED_SERVER] }
+    : { ...found, reports, causes: gaps.length === 1 ? gaps : [] }];
 }
 
 /** @param {Server} server */
@@ -92,9 +106,12 @@ function changes({ name, varz = {}, restarted }, up, now) {
   const afterOthers = up.some((other) => Date.parse(other.varz?.start) < start - NEWS);
   const found = [];
   if (now - start < NEWS && (restarted || afterOthers)) {
-    found.push(finding('restarted', 'warning', ['servers', name],
-      `Server ${name} ${restarted ? 'restarted' : 'started'} ${duration(now - start)} ago.`,
-      'If that was not planned, read the end of its previous log.'));
+    found.push({
+      ...finding('restarted', 'warning', ['servers', name],
+        `Server ${name} ${restarted ? 'restarted' : 'started'} ${duration(now - start)} ago.`,
+        'If that was not planned, read the end of its previous log.'),
+      reports: ['elections'],
+    });
   }
   if (now - loaded < NEWS && loaded - start > 2000) {
     found.push(finding('reloaded', 'info', ['servers', name],
@@ -125,7 +142,9 @@ export function gatewayFindings(servers, connected) {
 
 /** @param {{server: string, data: Doc}[]} answers Those to HEALTHZ. */
 export function healthFindings(answers) {
-  return answers.filter(({ data }) => data.status !== 'ok').map(({ server, data }) =>
-    finding('unhealthy', 'warning', ['servers', server], `Server ${server} fails its health check: ${data.error ?? data.status}.`,
-      'This passes while a server catches up. If it lasts, read its log.'));
+  return answers.filter(({ data }) => data.status !== 'ok').map(({ server, data }) => ({
+    ...finding('unhealthy', 'warning', ['servers', server], `Server ${server} fails its health check: ${data.error ?? data.status}.`,
+      'This passes while a server catches up. If it lasts, read its log.'),
+    causes: [NO_META_LEADER],
+  }));
 }

@@ -1,7 +1,8 @@
 // Why do publishes fail?
 
 import { bytes, count, number, percent } from '../ui/format.js';
-import { finding, FULL, NEAR, ownedBy, streamPath } from './finding.js';
+import { extensionFindings } from './extensions.js';
+import { finding, FULL, NEAR, ownedBy, streamPath, streamTrouble } from './finding.js';
 import { groupFindings } from './groups.js';
 
 /** A stream's limits that are set, the fullest first. @param {Doc} info */
@@ -15,11 +16,11 @@ export function limitsOf({ config, state }) {
     .sort((a, b) => b.share - a.share);
 }
 
-/** @param {Asset} stream @param {number} now @returns {Finding[]} */
-export function streamFindings(stream, now) {
+/** @param {Asset} stream @param {Trends} trends @param {number} now @returns {Finding[]} */
+export function streamFindings(stream, trends, now) {
   const [title, path] = [`Stream ${stream.name}`, streamPath(stream)];
   const { config, mirror, sources = [] } = stream.info;
-  const found = groupFindings(stream, title, path, now);
+  const found = [...groupFindings(stream, title, path, now), ...extensionFindings(stream, title, path, trends)];
   const [fullest] = limitsOf(stream.info);
   if (fullest?.share >= NEAR) {
     const text = `${title} is at ${percent(fullest.share)} of its ${fullest.option}: ${fullest.text}.`;
@@ -30,14 +31,16 @@ export function streamFindings(stream, now) {
         'At the limit it refuses publishes. Raise the limit, or consume or purge its messages.')
       : finding('stream-full', dropping, path, text, 'At the limit it drops its oldest messages, read or not.'));
   }
-  for (const { name, error, lag, active } of stream.source === 'leader' ? [mirror ?? [], sources].flat() : []) {
+  for (const { name, external, error, lag, active } of stream.source === 'leader' ? [mirror ?? [], sources].flat() : []) {
     // Upstream reports the time since the last heartbeat, which comes each second.
     const unreached = (active < 0 || active > 30e9) && now - Date.parse(stream.info.created) > 10_000;
     const problem = error ? `cannot read ${name}: ${error.description}`
       : unreached ? `does not reach ${name}` : lag > 10_000 && `is ${count(lag, 'message')} behind ${name}`;
     if (!problem) continue;
-    found.push(finding('source', 'warning', path, `${title} ${problem}.`,
-      'Check that the origin exists, and the exports and links that lead to it.'));
+    found.push({
+      ...finding('source', 'warning', path, `${title} ${problem}.`, 'Check that the origin exists, and the exports and links that lead to it.'),
+      causes: external ? [] : [streamTrouble(stream.account, name)],
+    });
   }
   return ownedBy(stream, found);
 }

@@ -30,6 +30,12 @@ export function concat(parts) {
   return all;
 }
 
+/** The browser's cryptography, which it gives only to pages that came with TLS or from this machine. @param {string} what */
+export function subtle(what) {
+  if (!crypto.subtle) throw new Error(`Browsers allow ${what} only on a page that came by https, or from localhost.`);
+  return crypto.subtle;
+}
+
 /** A name that is safe as a token of a subject. */
 export const uniqueName = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(22)), (byte) => (byte % 36).toString(36)).join('');

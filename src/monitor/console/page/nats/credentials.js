@@ -1,6 +1,6 @@
 // The fields of CONNECT that prove who the user is. A seed signs here, and is never sent.
 
-import { concat, fromBase64, toBase64Url, toBytes } from './bytes.js';
+import { concat, fromBase64, subtle, toBase64Url, toBytes } from './bytes.js';
 
 const BASE32 = 'ABCDEFGHIJKLMNOPQRSTUVWXYZ234567';
 /** What precedes an Ed25519 seed in PKCS #8. */
@@ -18,7 +18,7 @@ export async function prove({ user, pass, token, file }, nonce) {
   if (!seed) throw new Error('This file holds neither a user’s JWT nor a user’s seed.');
   const secret = new Uint8Array(regroup([...seed].map((digit) => BASE32.indexOf(digit)), 5, 8));
   const pkcs8 = concat([PKCS8, secret.slice(2, 34)]);
-  const key = await crypto.subtle.importKey('pkcs8', pkcs8, 'Ed25519', true, ['sign']);
+  const key = await subtle('signing with a seed').importKey('pkcs8', pkcs8, 'Ed25519', true, ['sign']);
   const sig = toBase64Url(await crypto.subtle.sign('Ed25519', key, toBytes(nonce))).replaceAll('=', '');
   return jwt ? { jwt, sig } : { nkey: await publicKey(key), sig };
 }

@@ -6,11 +6,12 @@ import { streamPath } from '../findings/finding.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { bytes, count, number, parseWhole } from '../ui/format.js';
+import { choice } from '../ui/settings.js';
 import { table } from '../ui/table.js';
 import { badge, heading, link, locked, replicas } from '../ui/widgets.js';
 import { keys, putKey } from './keys.js';
 import { objects, putObject } from './objects.js';
-import { accountColumn, choice, noneYet, REPLICAS, scopeOf, stateColumn } from './streams.js';
+import { accountColumn, noneYet, REPLICAS, scopeOf, stateColumn } from './streams.js';
 
 /** @type {Record<string, string>} */
 const KINDS = { KV: 'Key-value', OBJ: 'Objects' };

@@ -1,13 +1,14 @@
 // Open and closed connections, and one of them in detail.
 
 import { connections as load, nameOf } from '../data/connections.js';
+import { filtersIn } from '../data/mqtt.js';
 import { rates } from '../data/trends.js';
-import { adviceFor, connectionPath, SLOW, slowFindings } from '../findings/clients.js';
+import { adviceFor, connectionPath, rateLimitsOf, SLOW, SLOWED, slowedFindings, slowFindings } from '../findings/clients.js';
 import { token } from '../nats/subjects.js';
 import { chart } from '../ui/chart.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { ago, bytes, count, homeName, moment, NONE, number, rate, roundTrip } from '../ui/format.js';
+import { ago, bytes, count, duration, homeName, moment, NONE, number, parseElapsed, rate, roundTrip } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { badge, blank, card, code, columns, facts, heading, link, notice, ownFindings, tabs, tiles, twoLines } from '../ui/widgets.js';
 
@@ -24,6 +25,9 @@ const protocol = ({ type, kind }) => (kind === 'Leafnode' ? 'Leaf node' : PROTOC
 /** @param {Connection} row */
 const reasonBadge = (row) => badge(adviceFor(row) ? 'warning' : 'plain', row.reason);
 
+/** @param {Connection} row */
+const inRate = (row) => (row.slowed >= SLOWED ? h('span.badge.warning', { title: rateLimitsOf(row) }, `Throttled, ${rate(row.inRate)}`) : rate(row.inRate));
+
 /** @type {Column<Connection>[]} */
 const SHARED = [
   { title: 'Client', sort: nameOf, cell: (row) => twoLines(link(connectionPath(row), nameOf(row)), row.ip && `${row.ip}:${row.port}`) },
@@ -38,7 +42,7 @@ const OPEN = [
   { title: 'Subscriptions', kind: 'number minor', sort: (row) => row.subscriptions, cell: (row) => number(row.subscriptions) },
   { title: 'Pending', kind: 'number', sort: (row) => row.pending_bytes,
     cell: (row) => (row.pending_bytes >= SLOW ? badge('warning', bytes(row.pending_bytes)) : bytes(row.pending_bytes)) },
-  { title: 'In', kind: 'number', sort: (row) => row.inRate ?? 0, cell: (row) => twoLines(rate(row.inRate), number(row.in_msgs)) },
+  { title: 'In', kind: 'number', sort: (row) => row.inRate ?? 0, cell: (row) => twoLines(inRate(row), number(row.in_msgs)) },
   { title: 'Out', kind: 'number', sort: (row) => row.outRate ?? 0, cell: (row) => twoLines(rate(row.outRate), number(row.out_msgs)) },
   { title: 'Connected', kind: 'number minor', sort: (row) => Date.parse(row.start), cell: (row) => ago(row.start) },
 ];
@@ -62,7 +66,7 @@ export async function connections(view) {
     rows,
     sort,
     columns: closed ? CLOSED : OPEN,
-    search: (row) => [nameOf(row), row.ip, row.authorized_user, row.account, row.server, protocol(row), row.lang, row.reason],
+    search: (row) => [nameOf(row), row.ip, row.authorized_user, row.account, row.server, protocol(row), row.lang, row.reason, row.slowed >= SLOWED ? 'throttled' : ''],
     empty: blank('connections', `No ${tab} connections`, closed ? 'Each server remembers its last ones, with the reason.' : 'Clients appear here when they connect.'),
     note: rows.length < total && [`The filter searches these ${number(rows.length)} of ${number(total)}. `,
       h('a', { href: view.link({ limit: String(limit * 4) }) }, 'Load more')],
@@ -81,25 +85,27 @@ export async function connection(view) {
   const trend = (/** @type {string} */ counter) => rates(session.trends.points([counter, row.serverId, row.cid]));
   /** @type {string[]} */
   const subjects = row.subscriptions_list ?? [];
+  const isMqtt = row.type === 'mqtt';
   return [
     heading([nameOf(row), row.stop ? reasonBadge(row) : badge('good', 'Open')], `${protocol(row)} client on ${server}`, !row.stop && kick(view, row)),
-    row.stop ? adviceFor(row) && notice('warning', adviceFor(row)) : ownFindings(slowFindings([row])),
+    row.stop ? adviceFor(row) && notice('warning', adviceFor(row)) : ownFindings([...slowFindings([row]), ...slowedFindings([row])]),
     tiles([
       ['Messages in', number(row.in_msgs), bytes(row.in_bytes)], ['Messages out', number(row.out_msgs), bytes(row.out_bytes)],
       ['Pending', bytes(row.pending_bytes)], ['Round trip', roundTrip(row.rtt)],
     ]),
     columns(
       card('Connection', facts([
-        ['User', row.authorized_user], ['Account', row.account], ['MQTT client id', row.mqtt_client],
+        ['User', row.authorized_user], ['Account', row.account], ['MQTT client id', row.mqtt_client && link(['mqtt'], row.mqtt_client, { client: row.mqtt_client })],
         ['Address', row.ip && `${row.ip}:${row.port}`], ['Library', [row.lang, row.version].join(' ').trim()],
         ['TLS', row.tls_version ? `${row.tls_version}, ${row.tls_cipher_suite}` : 'none'],
+        ['Rate limit', rateLimitsOf(row)], ['Paused by it', row.publish_rate && duration(parseElapsed(row.publish_rate.paused))],
         ['Connected', moment(row.start)], ['Last active', ago(row.last_activity)], ['Closed', row.stop && moment(row.stop)],
       ])),
       !row.stop && chart('Messages', [{ name: 'In', points: trend('in_msgs') }, { name: 'Out', points: trend('out_msgs') }], rate)),
     card('Subscriptions', await table(view, {
-      rows: subjects,
+      rows: isMqtt ? filtersIn(subjects).map(({ topic }) => topic) : subjects,
       search: (subject) => [subject],
-      columns: [{ title: 'Subject', sort: (subject) => subject, cell: (subject) => code(subject) }],
+      columns: [{ title: isMqtt ? 'Topic' : 'Subject', sort: (subject) => subject, cell: (subject) => code(subject) }],
       empty: blank('live', 'No subscriptions'),
     })),
   ];

@@ -13,8 +13,9 @@ import { messageView } from '../ui/message.js';
 import {
   badge, blank, card, code, columns, facts, heading, link, loading, locked, ownFindings, rawCard, replicas, tabs, tiles,
 } from '../ui/widgets.js';
-import { stateOf } from './consumers.js';
+import { edit, stateOf } from './consumers.js';
 import { deadLetters } from './letters.js';
+import { deleteButton } from './messages.js';
 import { stepDownButton } from './stream.js';
 
 /** @param {View} view */
@@ -22,12 +23,12 @@ export async function consumer(view) {
   const { session, path: [, account, stream, name] } = view;
   const [row, parent] = await Promise.all([load(session, account, stream, name), loadStream(session, account, stream).catch(() => undefined)]);
   if (!row) return loading('Reading the consumers…');
-  const findings = consumerFindings(row, parent, now());
+  const findings = consumerFindings(row, parent, session.trends, now());
   const [bar, tab] = tabs(view, ['State', 'Dead letters', 'Configuration']);
   const { config } = row.info;
   const about = [`${config.deliver_subject ? 'Push' : 'Pull'} consumer of `, link(streamPath(row), stream), config.description && `. ${config.description}`];
   return [
-    heading([name, badge(...stateOf(row, findings))], about, actions(view, row)),
+    heading([name, badge(...stateOf(row, findings))], about, [edit(view, row, parent), actions(view, row)]),
     ownFindings(findings),
     bar,
     tab === 'state' && await state(view, row),
@@ -68,7 +69,8 @@ async function state(view, row) {
 }
 
 /** The first message after the ack floor that the consumer's filters match. @param {View} view @param {Asset} row */
-async function oldest(view, { stream, info, source }) {
+async function oldest(view, row) {
+  const { stream, info, source } = row;
   const title = info.num_ack_pending || !info.num_pending ? 'Oldest unacknowledged message' : 'Next message';
   if (source !== 'leader') return undefined;
   if (!info.num_ack_pending && !info.num_pending) {
@@ -88,10 +90,31 @@ async function oldest(view, { stream, info, source }) {
     const [message] = found.filter((one) => one !== undefined).sort((a, b) => Number(a.seq - b.seq));
     // A work queue keeps a message that is out of deliveries, and the ack floor stays below it.
     const doubt = info.num_redelivered > 0 && info.config.max_deliver > 0 ? '; it may be a dead letter' : '';
-    return card(title, message ? messageView(message) : blank('info', 'The stream no longer has it'), message && `stored ${ago(message.time)}${doubt}`);
+    return card(title, message ? messageView(message) : blank('info', 'The stream no longer has it'), message && [
+      `stored ${ago(message.time)}${doubt}`, info.num_ack_pending > 0 && terminateButton(view, row, message), deleteButton(view, stream, message.seq),
+    ]);
   } catch (error) {
     return card(title, blank('critical', 'This could not be loaded', messageOf(error)));
   }
+}
+
+/** Answers the oldest unacknowledged message in place of the client that has it. @param {View} view @param {Asset} row @param {import('../data/messages.js').Stored} message */
+function terminateButton(view, { stream, name, info }, { seq, nanos }) {
+  // The server does not tell how often a message was delivered. The first delivery of this one follows the ack floor.
+  const subject = `$JS.ACK.${stream}.${name}.1.${seq}.${BigInt(info.ack_floor.consumer_seq) + 1n}.${nanos}.0`;
+  const keeps = info.config.metadata?.['ext.dead_letter']?.includes('term');
+  return actionButton(view, 'Terminate', ['account', subject], () => ({
+    title: `Terminate message ${seq} for ${name}`,
+    about: `${name} gives it up and never delivers it again. ${keeps ? 'It becomes a dead letter.' : 'A work queue or a stream with interest retention may then remove it for good.'}`,
+    fields: [{ name: 'reason', label: 'Reason', value: 'from the console' }],
+    confirm: String(seq),
+    request: ({ reason }) => ({ subject, body: `+TERM ${reason}`.trim() }),
+    async send(request) {
+      if (await (await view.session.clientFor(request)).gather(request, () => true, 5000)) return;
+      throw new Error(`${name} has not confirmed it${keeps ? ', and does so only once a stream has stored the letter' : ''}.`);
+    },
+    done: `Message ${seq} is terminated.`,
+  }), 'small.risky');
 }
 
 /** @param {View} view @param {Asset} row */

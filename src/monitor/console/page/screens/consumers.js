@@ -1,12 +1,14 @@
-// The list of consumers, with the largest backlog first.
+// The list of consumers, with the largest backlog first, and the forms that create and edit one.
 
-import { consumer, consumers as load, streams, trendKey } from '../data/jetstream.js';
+import { consumer, consumers as load, isMqtt, js, streams, trendKey } from '../data/jetstream.js';
 import { consumerFindings, LABELS } from '../findings/consumers.js';
 import { consumerPath } from '../findings/finding.js';
 import { filtersOf } from '../nats/subjects.js';
 import { sparkline } from '../ui/chart.js';
+import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { count, NONE, now, number, rate } from '../ui/format.js';
+import { checkCommas, choice, DESCRIPTION, fieldsOf, limitSetting, periodSetting, settingsIn, subjectsSetting } from '../ui/settings.js';
 import { table } from '../ui/table.js';
 import { badge, heading, link, loading, twoLines } from '../ui/widgets.js';
 import { accountColumn, noneYet, scopeOf } from './streams.js';
@@ -21,7 +23,7 @@ const judged = new WeakMap();
 export async function findingsByConsumer(session, rows) {
   const byName = new Map((await streams(session)).rows.map((row) => [`${row.account} ${row.name}`, row]));
   const found = judged.get(rows)
-    ?? new Map(rows.map((row) => [row, consumerFindings(row, byName.get(`${row.account} ${row.stream}`), now())]));
+    ?? new Map(rows.map((row) => [row, consumerFindings(row, byName.get(`${row.account} ${row.stream}`), session.trends, now())]));
   judged.set(rows, found);
   return found;
 }
@@ -40,8 +42,9 @@ export async function consumerTable(view, stream) {
   // A link may name the user's own account as "-".
   const scope = stream && { account: session.mode === 'account' ? session.account : stream.account, stream: stream.name };
   const [all, { accounts }] = await Promise.all([load(session, scope), streams(session)]);
-  const { rows } = all;
-  const findings = await findingsByConsumer(session, rows);
+  const findings = await findingsByConsumer(session, all.rows);
+  const rows = stream ? all.rows : all.rows.filter((row) => !isMqtt(row));
+  const ofMqtt = all.rows.length - rows.length;
   view.rest = all.complete ? Math.min(20_000, 2 * rows.length) : 0;
   /** @type {Map<Asset, Finding[]>} */
   let newer = new Map();
@@ -77,11 +80,72 @@ export async function consumerTable(view, stream) {
       { title: 'Delivers', kind: 'number minor', cell: (row) => rate(session.trends.rate(trendKey('delivered', row))) },
     ],
   });
-  return { list, total: all.total };
+  return { list, total: all.total - ofMqtt, ofMqtt };
 }
 
 /** @param {View} view */
 export async function consumers(view) {
-  const { list, total } = await consumerTable(view);
-  return [heading('Consumers', count(total, 'consumer') + scopeOf(view.session)), h('section.card', list)];
+  const { list, total, ofMqtt } = await consumerTable(view);
+  const about = [count(total, 'consumer'), scopeOf(view.session), ofMqtt > 0 && ['. ', link(['mqtt'], 'MQTT'), ` has ${number(ofMqtt)} more.`]];
+  return [heading('Consumers', about, create(view, 'Create')), h('section.card', list)];
+}
+
+/** @type {Setting[]} */
+const SETTINGS = [
+  subjectsSetting('filter_subjects', 'Filters', 'Separated by spaces; empty for all subjects'),
+  DESCRIPTION,
+  limitSetting('max_ack_pending', 'Max unacknowledged'),
+  periodSetting('ack_wait', 'Ack wait', 'Such as 30s'),
+  limitSetting('max_deliver', 'Max deliveries'),
+];
+const EXTENSIONS = 'Extensions are keys in "metadata", such as "ext.dead_letter": "max_deliver,term".';
+
+/** A configuration with its filters as one list. @param {Doc} config @returns {Doc} */
+const listed = ({ filter_subject, ...config }) => ({ ...config, filter_subjects: filtersOf({ filter_subject, ...config }) });
+
+/** @param {string} action @param {string} stream @param {Doc} fixed What no field holds. @param {Doc} values @param {Doc} old */
+function request(action, stream, fixed, values, old) {
+  const { filter_subjects: filters, ...settings } = settingsIn(SETTINGS, values, old);
+  checkCommas(filters, old.filter_subjects);
+  const filter = filters.length > 1 ? { filter_subjects: filters } : { filter_subject: filters[0] };
+  return js('CONSUMER.CREATE', [stream, fixed.name], { stream_name: stream, action, config: { ...fixed, ...filter, ...settings } });
+}
+
+/** The button that creates a consumer of this stream, or of one that the user chooses. @param {View} view @param {string} verb @param {string} [stream] */
+export function create(view, verb, stream) {
+  return actionButton(view, verb, ['account', `$JS.API.CONSUMER.CREATE.${stream ?? '*'}.*`], async () => {
+    const names = stream ? [stream] : (await streams(view.session)).rows.filter((row) => !isMqtt(row)).map(({ name }) => name);
+    if (!names.length) throw new Error('A consumer reads a stream. Create one first.');
+    const usual = { max_ack_pending: 1000, ack_wait: 30e9, ack_policy: 'explicit' };
+    return {
+      title: 'Create a consumer',
+      about: 'It is durable, and clients pull from it. Its name and its start cannot be changed later.',
+      fields: [
+        { name: 'name', label: 'Name', required: true },
+        { name: 'stream', label: 'Stream', options: names.map((name) => /** @type {Header} */ ([name, name])) },
+        choice('deliver_policy', 'Start with', { all: 'The first message', new: 'New messages', last: 'The last message' }),
+        ...fieldsOf(SETTINGS, usual, EXTENSIONS),
+      ],
+      request: ({ name, stream, deliver_policy, ...values }) => request('create', stream, { name, durable_name: name, deliver_policy }, values, usual),
+      done: 'The consumer is created.',
+      next: ({ name, stream }) => ['consumers', view.session.account, stream, name],
+    };
+  }, stream ? '' : 'primary');
+}
+
+/** @param {View} view @param {Asset} consumer @param {Asset | undefined} parent Its stream. */
+export function edit(view, { stream, name }, parent) {
+  return actionButton(view, 'Edit', ['account', js('CONSUMER.CREATE', [stream, name]).subject], async () => {
+    // What the screen shows may be seconds old, and would undo somebody's change.
+    const old = listed((await view.session.api(js('CONSUMER.INFO', [stream, name]))).config);
+    const removes = (parent?.info.config.retention ?? 'interest') === 'interest';
+    return {
+      title: `Edit ${name}`,
+      about: `It keeps its place in the stream.${removes ? ' A stream with interest retention drops the messages that no filter matches any more.' : ''}`,
+      confirm: removes ? name : undefined,
+      fields: fieldsOf(SETTINGS, old, EXTENSIONS),
+      request: (values) => request('update', stream, { name }, values, old),
+      done: `${name} is updated.`,
+    };
+  });
 }

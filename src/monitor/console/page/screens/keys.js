@@ -8,7 +8,7 @@ import { ago, number } from '../ui/format.js';
 import { editable, messageView, preview } from '../ui/message.js';
 import { grid, table } from '../ui/table.js';
 import { badge, blank, card, paramForm } from '../ui/widgets.js';
-import { split } from './stream.js';
+import { split } from './messages.js';
 
 const HISTORY_MAX = 64;
 

@@ -9,7 +9,7 @@ import { count, now, number } from '../ui/format.js';
 import { messageView, preview } from '../ui/message.js';
 import { grid } from '../ui/table.js';
 import { badge, blank, card, code, heading, loading, locked, notice, tabs } from '../ui/widgets.js';
-import { messageColumns, split } from './stream.js';
+import { messageColumns, split } from './messages.js';
 import { trace } from './trace.js';
 
 const LIMITS = [100, 1000, 10_000];

@@ -2,11 +2,11 @@
 
 import { pause } from '../data/cache.js';
 import { connections } from '../data/connections.js';
-import { consumers, streams } from '../data/jetstream.js';
+import { consumers, isMqtt, streams } from '../data/jetstream.js';
 import { history, metaGroup, recent, servers } from '../data/servers.js';
 import { rates } from '../data/trends.js';
-import { dropFindings, floodFindings, slowFindings } from '../findings/clients.js';
-import { bySeverity } from '../findings/finding.js';
+import { dropFindings, floodFindings, slowedFindings, slowFindings } from '../findings/clients.js';
+import { byCause } from '../findings/finding.js';
 import { gatewayFindings, healthFindings, serverFindings } from '../findings/servers.js';
 import { accountFindings, streamFindings } from '../findings/streams.js';
 import { trafficCharts } from '../ui/chart.js';
@@ -37,17 +37,19 @@ const CHECKS = {
   },
   async streams(session) {
     const { rows, accounts } = await streams(session);
-    return [...accounts.flatMap(accountFindings), ...rows.flatMap((row) => streamFindings(row, now()))];
+    return [...accounts.flatMap(accountFindings), ...rows.flatMap((row) => streamFindings(row, session.trends, now()))];
   },
   async consumers(session) {
     const { rows, complete } = await consumers(session);
-    return complete ? [...(await findingsByConsumer(session, rows)).values()].flat() : undefined;
+    if (!complete) return undefined;
+    // The servers create and repair the consumers of MQTT, so a user of the account can do nothing about them.
+    return [...await findingsByConsumer(session, rows)].flatMap(([row, found]) => (session.mode === 'account' && isMqtt(row) ? [] : found));
   },
   async clients(session) {
     const [slow, busy, closed] = await Promise.all([
       { sort: 'pending', limit: 10 }, { sort: 'msgs_from', limit: 50 }, { sort: 'stop', limit: 50, state: 1 },
     ].map((options) => connections(session, options)));
-    return [...slowFindings(slow.rows), ...floodFindings(busy.rows), ...dropFindings(closed.rows, now())];
+    return [...slowFindings(slow.rows), ...slowedFindings(busy.rows), ...floodFindings(busy.rows), ...dropFindings(closed.rows, now())];
   },
 };
 
@@ -96,14 +98,14 @@ function inAccount({ mode }, accounts, finding) {
  * @param {string} reach What this user's checks leave out.
  */
 function findingsCard(checks, named, reach) {
-  const findings = bySeverity(checks.flatMap((check) => check.findings ?? [])).map(named);
+  const findings = byCause(checks.flatMap((check) => check.findings ?? []).map(named));
   const failed = checks.filter(({ error }) => error);
   const waiting = checks.filter((check) => !check.findings && !check.error).map(({ name }) => name);
   const counts = [...Map.groupBy(findings, ({ severity }) => severity)].map(([severity, { length }]) =>
     badge(severity, severity === 'warning' ? count(length, severity) : `${number(length)} ${severity}`));
   const still = waiting.length > 0 && `Checking ${waiting.join(', ')}…`;
   const well = failed.length || reach ? blank(failed.length ? 'info' : 'good', 'Nothing is wrong in what could be checked')
-    : blank('good', 'Nothing is wrong', 'Servers, leaders, limits, consumers, clients and certificates were checked.');
+    : blank('good', 'Nothing is wrong', 'Servers, leaders, limits, consumers, extensions, clients and certificates were checked.');
   return card('Findings', [
     findings.length ? findingList(findings, true) : still ? loading(still) : well,
     failed.map(({ name, error }) => h('footer.muted', `Could not check ${name}. ${messageOf(error)}`)),
@@ -120,16 +122,19 @@ function figures(session, all, stored, past) {
     const total = sum(({ name }) => session.trends.rate([figure, name]) ?? NaN);
     return rate(Number.isNaN(total) ? (up.length > 1 ? undefined : rates(past(figure).slice(-2))[0]?.[1]) : total);
   };
-  const state = (/** @type {string} */ figure) => stored?.reduce((total, { info }) => total + Number(info.state[figure] ?? 0), 0);
-  const leader = metaGroup(all)?.leader;
+  const state = (/** @type {string} */ figure, rows = stored) => rows?.reduce((total, { info }) => total + Number(info.state[figure] ?? 0), 0);
+  const { leader, cluster_size = 0 } = metaGroup(all) ?? {};
+  const there = all.filter(({ state, unrouted }) => state !== 'silent' && !unrouted).length;
+  // Without gateways and leaf nodes, the meta group also counts the servers of this cluster that have no known name.
+  const known = Math.max(all.length, up.some(({ varz }) => varz?.gateway?.name || varz?.leafnodes) ? 0 : cluster_size);
   const where = session.mode === 'system' ? 'on all servers' : `on ${homeName(session.home)}`;
   return tiles([
-    ['Servers', link(['servers'], session.mode === 'system' ? `${up.length} of ${all.length}` : all.length), leader && `meta leader ${leader}`],
+    ['Servers', link(['servers'], session.mode === 'system' || there < known ? `${there} of ${known}` : known), leader && `meta leader ${leader}`],
     ['Connections', link(['connections'], number(sum(({ varz }) => varz?.connections))), where],
     ['Messages in', traffic('in_msgs'), where],
     ['Messages out', traffic('out_msgs'), where],
     ['Streams', link(['streams'], number(stored?.length)), stored ? bytes(state('bytes')) : NONE],
-    ['Consumers', link(['consumers'], number(state('consumer_count')))],
+    ['Consumers', link(['consumers'], number(state('consumer_count', stored?.filter((row) => !isMqtt(row)))))],
   ]);
 }
 

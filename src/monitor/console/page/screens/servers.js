@@ -13,9 +13,9 @@ import { badge, card, heading, link, twoLines } from '../ui/widgets.js';
 export const implementation = (varz) => (varz.go?.startsWith('go') ? 'Go' : 'Rust');
 
 /** @param {Server} server */
-export function stateBadge({ state, varz }) {
-  if (state === 'unasked') return badge('plain', 'Not asked');
-  return state === 'up' ? badge('good', 'Up') : badge('critical', varz ? `Silent, last heard ${ago(varz.now)}` : 'Silent');
+export function stateBadge({ state, varz, unrouted }) {
+  if (state === 'unasked') return unrouted ? badge('critical', 'No route') : badge('plain', 'Not asked');
+  return state === 'up' ? badge('good', 'Up') : badge('critical', varz ? `Silent, figures from ${ago(varz.now)}` : 'Silent');
 }
 
 /** The outbound gateways and the leaf nodes of all servers that have some. @param {Session} session @param {Server[]} all */

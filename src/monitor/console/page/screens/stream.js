@@ -1,20 +1,20 @@
 // One stream: its state, messages, subjects and consumers.
 
 import { js, stream as load, trendKey } from '../data/jetstream.js';
-import { newest, stored, subjects } from '../data/messages.js';
+import { subjects } from '../data/messages.js';
 import { rates } from '../data/trends.js';
 import { limitsOf, streamFindings } from '../findings/streams.js';
 import { checked } from '../nats/subjects.js';
 import { chart } from '../ui/chart.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { ago, bytes, count, moment, NONE, now, number, parseWhole, period, rate } from '../ui/format.js';
-import { messageView, preview } from '../ui/message.js';
-import { grid, PAGE, pageLink, table } from '../ui/table.js';
+import { ago, bytes, count, moment, NONE, now, number, parseWhole, period, rate, rateLimit } from '../ui/format.js';
+import { grid, table } from '../ui/table.js';
 import {
   badge, blank, card, code, columns, facts, heading, link, locked, meter, ownFindings, paramForm, rawCard, replicas, tabs, tiles,
 } from '../ui/widgets.js';
-import { consumerTable } from './consumers.js';
+import { consumerTable, create } from './consumers.js';
+import { endSearch, messages } from './messages.js';
 import { stepDown } from './servers.js';
 import { edit, refuses, RETENTIONS } from './streams.js';
 
@@ -23,6 +23,7 @@ export async function stream(view) {
   const { session, path: [, account, name] } = view;
   const row = await load(session, account, name);
   const [bar, tab] = tabs(view, ['State', 'Messages', 'Subjects', 'Consumers', 'Configuration']);
+  if (tab !== 'messages') endSearch(view);
   /** @type {Record<string, () => Child | Promise<Child>>} */
   const content = {
     state: () => state(session, row),
@@ -33,7 +34,7 @@ export async function stream(view) {
   };
   return [
     heading(name, row.info.config.description, actions(view, row)),
-    ownFindings(streamFindings(row, now())),
+    ownFindings(streamFindings(row, session.trends, now())),
     bar,
     await content[tab](),
   ];
@@ -41,7 +42,7 @@ export async function stream(view) {
 
 /** @param {Session} session @param {Asset} row */
 function state(session, row) {
-  const { config, state, created, mirror, sources = [] } = row.info;
+  const { config, state, created, mirror, sources = [], ext: { rate: limit } = {} } = row.info;
   /** @type {Doc[]} */
   const origins = [mirror ?? [], sources].flat();
   return [
@@ -60,6 +61,7 @@ function state(session, row) {
         ['Last sequence', state.last_seq ? `${state.last_seq}, ${ago(state.last_ts)}` : NONE],
         ...limitsOf(row.info).map(({ option, share, text }) => /** @type {[string, Child]} */ ([option.replace('max_msgs', 'Max messages').replace('max_bytes', 'Max bytes'), meter(share, text, refuses(config))])),
         ['Max age', config.max_age > 0 && period(config.max_age)],
+        ['Rate limit', limit && `${rateLimit(limit)}; ${number(limit.refused)} refused, ${number(limit.dropped)} dropped`],
         ['When full', config.discard === 'new' ? 'Refuses new messages' : 'Drops the oldest'],
         ['Created', created && moment(created)],
       ])),
@@ -71,37 +73,6 @@ function state(session, row) {
       { title: 'Last heard', kind: 'number', cell: ({ active }) => (active < 0 ? 'not connected' : ago(now() - Number(active) / 1e6)) },
     ], origins)),
   ];
-}
-
-/** The columns of a list of stored messages. @param {(message: Message) => string} address @returns {Column<Message>[]} */
-export const messageColumns = (address, first = 'Sequence') => [
-  { title: first, kind: 'tight', cell: (message) => h('a', { href: address(message) }, String(message.seq)) },
-  { title: 'Subject', cell: ({ subject }) => code(subject) },
-  { title: 'Payload', kind: 'minor clip', cell: ({ data }) => preview(data) },
-  { title: 'Time', kind: 'number minor', cell: ({ time }) => ago(time) },
-];
-
-/** A list, with the chosen message beside it. @param {Child} list @param {Child} detail */
-export const split = (list, detail) => h(`div.split.${detail ? 'open' : ''}`, h('section.card', list), detail);
-
-/** @param {View} view @param {string} name */
-async function messages(view, name) {
-  const { session, params: { subject, from, seq } } = view;
-  const filter = checked(subject || '>');
-  const [page, chosen] = await Promise.all([
-    view.once(['page', filter, from], () => newest(session, name, filter, PAGE + 1, from ? parseWhole(from) + 1n : undefined)),
-    seq ? view.once(['message', seq], () => stored(session, name, { seq: parseWhole(seq) })) : undefined,
-  ]);
-  const rows = page.slice(0, PAGE);
-  const shown = messageColumns((message) => view.link({ seq: String(message.seq) }));
-  return split([
-    paramForm(view, [['subject', 'Subject filter'], ['from', 'Back from sequence']], 'Show'),
-    rows.length ? grid(shown, rows, { current: (message) => String(message.seq) === seq })
-      : blank('streams', 'No messages', subject || from ? 'None match here.' : 'This stream is empty.'),
-    h('footer', h('span.muted', 'Newest first. Reading here takes nothing from the stream.'), h('div.actions',
-      pageLink('Newest', from && view.link({ from: '' })), pageLink('Older', page[PAGE] && view.link({ from: String(page[PAGE].seq) })))),
-  ], seq && card('Message', chosen ? messageView(chosen) : blank('info', `The stream has no message ${seq}`),
-    h('a', { href: view.link({ seq: '' }) }, 'Close')));
 }
 
 /** @param {View} view @param {string} name */
@@ -132,6 +103,7 @@ export function stepDownButton(view, { name, info: { cluster } }, api, names) {
 function actions(view, row) {
   const { name } = row;
   return [
+    create(view, 'Add consumer', name),
     edit(view, name),
     stepDownButton(view, row, 'STREAM.LEADER.STEPDOWN', [name]),
     actionButton(view, 'Purge', ['account', `$JS.API.STREAM.PURGE.${name}`], () => ({

@@ -3,11 +3,10 @@
 import { js, orderOf, streams as load, trendKey } from '../data/jetstream.js';
 import { streamPath } from '../findings/finding.js';
 import { limitsOf } from '../findings/streams.js';
-import { parse, stringify } from '../nats/json.js';
-import { checked } from '../nats/subjects.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { bytes, count, homeName, number, parseBytes, parsePeriod, parseWhole, period, rate } from '../ui/format.js';
+import { bytes, count, homeName, number, parseBytes, rate, rateLimit } from '../ui/format.js';
+import { checkCommas, choice, DESCRIPTION, fieldsOf, limitSetting, periodSetting, settingsIn, subjectsSetting } from '../ui/settings.js';
 import { table } from '../ui/table.js';
 import { blank, heading, link, meter, muted, replicas, twoLines } from '../ui/widgets.js';
 
@@ -58,52 +57,42 @@ export async function streams(view) {
       stateColumn('Size', 'bytes', bytes),
       { title: 'Rate', kind: 'number minor', sort: (row) => stored(row) ?? 0, cell: (row) => rate(stored(row)) },
       stateColumn('Consumers', 'consumer_count', number, 'number minor'),
-      { title: 'Limit', kind: 'minor', sort: ({ info }) => -(limitsOf(info)[0]?.share ?? -1), cell: ({ info }) =>
-        limitsOf(info).slice(0, 1).map(({ share }) => meter(share, undefined, refuses(info.config)))[0] ?? muted('none') },
+      { title: 'Limit', kind: 'minor', sort: ({ info }) => -(limitsOf(info)[0]?.share ?? -1), cell: limitCell },
       { title: 'Replicas', kind: 'minor', cell: replicas },
     ],
   });
   return [heading('Streams', count(rows.length, 'stream') + scopeOf(session), create(view)), h('section.card', list)];
 }
 
+/** The fullest limit of a stream, and its rate limit. @param {Asset} stream */
+function limitCell({ info }) {
+  const [fullest] = limitsOf(info);
+  const rated = info.ext?.rate && rateLimit(info.ext.rate);
+  return fullest ? twoLines(meter(fullest.share, undefined, refuses(info.config)), rated) : rated || muted('none');
+}
+
 /** Whether a full stream is a problem. @param {Doc} config */
 export const refuses = (config) => config.discard === 'new' || config.retention !== 'limits';
 
-/** @param {string} name @param {string} label @param {Record<string, string>} options @returns {Field} */
-export const choice = (name, label, options) => ({ name, label, options: Object.entries(options) });
-
 export const REPLICAS = choice('num_replicas', 'Replicas', { 1: '1', 2: '2', 3: '3', 4: '4', 5: '5' });
 
-/** The settings that have a field, and how its text is read. @type {[Field, (text: string) => unknown, (value: any) => string][]} */
+/** @type {Setting[]} */
 const SETTINGS = [
-  [{ name: 'subjects', label: 'Subjects', hint: 'Separated by spaces, such as orders.>' },
-    (text) => text.split(/\s+/).filter(Boolean).map(checked), (all) => all.join(' ')],
-  [{ name: 'description', label: 'Description' }, String, String],
+  subjectsSetting('subjects', 'Subjects', 'Separated by spaces, such as orders.>'),
+  DESCRIPTION,
   [REPLICAS, Number, String],
   [choice('discard', 'When full', { old: 'Drop the oldest', new: 'Refuse new messages' }), String, String],
-  [{ name: 'max_msgs', label: 'Max messages', hint: 'Empty for no limit' }, (text) => (text ? parseWhole(text) : -1), (n) => (n > 0 ? `${n}` : '')],
+  limitSetting('max_msgs', 'Max messages'),
   [{ name: 'max_bytes', label: 'Max bytes', hint: 'Such as 10 GiB' }, (text) => (text ? parseBytes(text) : -1),
     (n) => (n <= 0 ? '' : parseBytes(bytes(n)) === BigInt(n) ? bytes(n) : `${n}`)],
-  [{ name: 'max_age', label: 'Max age', hint: 'Such as 7d' }, (text) => (text ? parsePeriod(text) : 0), (n) => (n ? period(n) : '')],
+  periodSetting('max_age', 'Max age', 'Such as 7d'),
 ];
 
-/** The fields for `config`, with its other settings as JSON. @param {Doc} config @returns {Field[]} */
-function fieldsOf(config) {
-  const others = Object.entries(config).filter(([name]) => name !== 'name' && !SETTINGS.some(([field]) => field.name === name));
-  return [
-    ...SETTINGS.map(([field, , show]) => ({ ...field, value: field.name in config ? show(config[field.name]) : '' })),
-    { name: 'others', label: 'Other settings, as JSON', type: 'textarea', value: stringify(Object.fromEntries(others), 2) },
-  ];
-}
-
-/** A field that is as it was keeps its `old` value, which its text may not hold exactly. @param {string} name @param {Doc} values @param {Doc} old @returns {Doc} */
+/** @param {string} name @param {Doc} values @param {Doc} old */
 function configOf(name, values, old = {}) {
-  const settings = SETTINGS.map(([{ name: key }, read, show]) =>
-    [key, key in old && values[key] === show(old[key]).replace(/[\r\n]/g, '') ? old[key] : read(values[key].trim())]);
-  const config = { name, ...Object.fromEntries(settings) };
-  const listed = config.subjects.slice(0, -1).find((/** @type {string} */ one) => one.endsWith(',') && !old.subjects?.includes(one));
-  if (listed) throw new Error(`Separate subjects by spaces alone. The comma would be part of “${listed}”.`);
-  return { ...config, ...parse(values.others.trim() || '{}') };
+  const settings = settingsIn(SETTINGS, values, old);
+  checkCommas(settings.subjects ?? [], old.subjects);
+  return { name, ...settings };
 }
 
 /** @param {View} view */
@@ -113,7 +102,7 @@ function create(view) {
     about: 'Its name, storage and retention cannot be changed later.',
     fields: [
       { name: 'name', label: 'Name', required: true },
-      ...fieldsOf({}).toSpliced(2, 0, choice('storage', 'Storage', { file: 'File', memory: 'Memory' }), choice('retention', 'Retention', RETENTIONS)),
+      ...fieldsOf(SETTINGS, {}).toSpliced(2, 0, choice('storage', 'Storage', { file: 'File', memory: 'Memory' }), choice('retention', 'Retention', RETENTIONS)),
     ],
     request: ({ name, storage, retention, ...values }) => js('STREAM.CREATE', [name], { storage, retention, ...configOf(name, values) }),
     done: 'The stream is created.',
@@ -130,7 +119,7 @@ export function edit(view, name) {
       title: `Edit ${name}`,
       about: 'A lower limit removes messages at once.',
       confirm: name,
-      fields: fieldsOf(config),
+      fields: fieldsOf(SETTINGS, config),
       request: (values) => js('STREAM.UPDATE', [name], configOf(name, values, config)),
       done: 'The stream is updated.',
     };

@@ -39,9 +39,10 @@ export function input({ name, label, type = 'text', options, value = '', hint, r
 /**
  * A dialog with a form. It stays open with the problem if `submit` fails, or with what `submit` returns.
  * @param {string} title @param {Child} content @param {Node} button @param {(values: Doc) => Promise<Node | void>} submit
+ * @param {Child} [last] A field that stays in sight beside the buttons.
  * @returns {HTMLFormElement}
  */
-export function openForm(title, content, button, submit) {
+export function openForm(title, content, button, submit, last) {
   const outcome = h('div.outcome', { role: 'alert' });
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -58,7 +59,7 @@ export function openForm(title, content, button, submit) {
     form.ariaBusy = null;
     outcome.scrollIntoView({ block: 'nearest' });
   };
-  const form = h('form', { onsubmit }, content, outcome, h('footer.actions', closeButton(), button));
+  const form = h('form', { onsubmit }, content, outcome, h('footer.actions', last, closeButton(), button));
   const dialog = openDialog(title, form);
   return form;
 }
@@ -78,7 +79,6 @@ export function openAction(view, verb, action) {
     h('p.muted', about),
     h('div.fields', fields.map(input)),
     h('div.field', h('span', 'Request'), preview),
-    confirm !== undefined && input({ name: 'confirm', label: `Type ${confirm} to confirm` }),
   ], button, async (values) => {
     const request = action.request(values);
     const answer = action.send ? {} : await view.session.api(request);
@@ -87,7 +87,7 @@ export function openAction(view, verb, action) {
     view.refresh();
     if (action.next) location.hash = href(action.next(values));
     return result;
-  });
+  }, confirm !== undefined && input({ name: 'confirm', label: `Type ${confirm} to confirm` }));
   form.oninput = () => {
     const values = Object.fromEntries(new FormData(form));
     const lacking = fields.find(({ name, required }) => required && !(values[name] instanceof File ? values[name].name : values[name]));
@@ -113,10 +113,11 @@ export function openAction(view, verb, action) {
  */
 export function actionButton(view, verb, needs, prepare, style = '') {
   const obstacle = view.session.obstacle(...needs);
+  const needsOtherUser = view.session.offersLogin && view.session.obstacle(needs[0]);
   const onclick = async () => {
     try {
       if (!obstacle) openAction(view, verb, await prepare());
-      else if (view.session.mode === 'monitor' && view.session.offersLogin) view.app.logIn();
+      else if (needsOtherUser) view.app.logIn(needs[0]);
       else toast('info', obstacle);
     } catch (error) {
       toast('critical', messageOf(error));

@@ -28,6 +28,10 @@ export const count = (value, one, many = `${one}s`) => `${number(value)} ${value
 /** @param {number | undefined} value */
 export const rate = (value) => (value === undefined ? NONE : `${short(value)}/s`);
 
+/** A rate limit of a stream or a connection. @param {Doc} limit */
+export const rateLimit = ({ msgs, bytes: size }) =>
+  [msgs && `${count(msgs, 'message')}/s`, size && `${bytes(size)}/s`].filter(Boolean).join(' and ');
+
 /** Shortens the ids in a text. A server without a name goes by its id. @param {string} text */
 export const brief = (text) => text.replace(/\b(N[A-Z2-7]{7})[A-Z2-7]{48}\b/g, '$1…');
 
@@ -90,6 +94,26 @@ export const parseWhole = (text) => quantity(text.replaceAll(',', '').replace('.
 /** In nanoseconds. @param {string} text */
 export const parsePeriod = (text) =>
   quantity(text, { ns: 1, ms: 1e6, s: 1e9, m: 6e10, h: 36e11, d: 864e11 }, 'a duration such as 30s, 15m, 12h or 7d');
+
+/** A duration as the server writes it, such as 1m2.5s, in milliseconds. @param {string} text */
+export function parseElapsed(text) {
+  /** @type {Record<string, number>} */
+  const units = { h: 36e5, m: 6e4, s: 1e3, ms: 1 };
+  return [...text.matchAll(/([\d.]+)([^\d.]+)/g)].reduce((sum, [, value, unit]) => sum + Number(value) * (units[unit] ?? 0), 0);
+}
+
+/**
+ * The end of a local time such as 2025-03-01 14:30, which is 14:31, or of one such as "15m" ago.
+ * @param {string} text
+ */
+export function parseMoment(text) {
+  if (/^[\d.]+\s*(ms|[smhd])$/.test(text)) return now() - Number(parsePeriod(text)) / 1e6;
+  const [, day, minute, second, fraction, zone = ''] =
+    text.match(/^(\d{4}-\d\d-\d\d)?[ T]?(?:(\d\d:\d\d)(:\d\d)?(\.\d+)?(Z|[+-]\d\d:\d\d)?)?$/) ?? [];
+  const start = Date.parse(`${day ?? moment(now()).slice(0, 10)}T${minute ?? '00:00'}${second ?? ''}${fraction ?? ''}${zone}`);
+  if (!(day || minute) || Number.isNaN(start)) throw new Error(`“${text}” is no sequence, nor a time such as 14:30, 2025-03-01 14:30:05 or 15m for that long ago.`);
+  return start + (fraction ? 1 : second ? 1000 : minute ? 60_000 : 86_400_000);
+}
 
 /** @param {string} text */
 export const parseBytes = (text) => quantity(text, {

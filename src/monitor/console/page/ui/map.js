@@ -61,14 +61,14 @@ export function map(servers, leader, gateways, leaves) {
   const below = shown.map((leaf, at) => ({ ...leaf, x: start + (at + 0.5) * step, y: height + GAP }));
   const top = arcs.length ? 40 : 2;
   const size = { width: Math.max(width, start + shown.length * step) + 4, height: top + height + (below.length ? GAP + NODE_HEIGHT / 2 : 0) + 2 };
-  const detail = (/** @type {Server} */ { name, state, varz }) =>
-    (state === 'silent' ? 'silent' : name === leader ? 'meta leader' : varz ? count(varz.connections, 'client') : 'not asked');
+  const detail = (/** @type {Server} */ { name, state, varz, unrouted }) =>
+    (state === 'silent' ? 'silent' : unrouted ? 'no route' : name === leader ? 'meta leader' : varz ? count(varz.connections, 'client') : 'not asked');
   return h('div.map', h('svg', { ...size, viewBox: `-2 ${-top} ${size.width} ${size.height}`, 'aria-label': 'Map of the servers' },
     boxes.map(({ name, x, width }) => [h('rect.cluster', { x, width, height, rx: 14 }), h('text.name', { x: x + 14, y: 22 }, name)]),
     arcs, routes, below.map((leaf) => edge('leaf', spotOf(leaf.server), leaf)),
     boxes.filter(({ name }) => !clusters.get(name)?.length).map(({ name, x, width }) =>
       node('unasked', { x: x + width / 2, y: height / 2 + 8 }, name, 'not asked')),
     servers.map((server) => h('a', { svg: true, href: href(['servers', server.name]) },
-      node(server.state, spotOf(server.name), server.name, detail(server)))),
+      node(server.unrouted ? 'silent' : server.state, spotOf(server.name), server.name, detail(server)))),
     below.map((leaf) => node('up', leaf, leaf.name, leaf.is_spoke ? 'hub' : 'leaf node'))));
 }

@@ -6,7 +6,7 @@ import { brief, clock, duration } from './format.js';
 import { href } from './view.js';
 import { badge, facts, icon, link } from './widgets.js';
 
-const SECTIONS = ['Overview', 'Servers', 'Connections', 'Streams', 'Consumers', 'Buckets', 'Live'];
+const SECTIONS = ['Overview', 'Servers', 'Connections', 'Streams', 'Consumers', 'Buckets', 'Live', 'MQTT'];
 
 /** @param {View} view @param {() => void} logOut */
 export function drawShell(view, logOut) {
@@ -23,7 +23,7 @@ export function drawShell(view, logOut) {
   ]);
   const { oldest } = session.cache;
   const age = Date.now() - oldest;
-  const { user, user_name, account_name = session.account } = session.user;
+  const standby = view.app.standby();
   update(byId('bar'), [
     h('div.crumbs', path.length > 1 ? [link([path[0]], section), path.slice(1).map((part) => h('span', part))] : section),
     h('span.muted.age', oldest < Infinity && `As of ${clock(oldest)}${age > 15_000 ? `, ${duration(age)} ago` : ''}`),
@@ -31,8 +31,9 @@ export function drawShell(view, logOut) {
     tool('theme', 'Light or dark (t)', toggleTheme),
     tool('keys', 'Keys (?)', showKeys),
     session.mode === 'monitor'
-      ? session.offersLogin ? h('button.primary', { onclick: view.app.logIn }, 'Log in') : badge('plain', 'Read only')
-      : [h('span.user', h('strong', user_name || (user === '[REDACTED]' ? 'Token' : user) || 'Anonymous'), h('small', session.mode === 'system' ? 'System account' : account_name)),
+      ? session.offersLogin ? h('button.primary', { onclick: () => view.app.logIn('any') }, 'Log in') : badge('plain', 'Read only')
+      : [h('span.user', h('strong', session.name), h('small', session.mode === 'system' ? 'System account' : session.user.account_name ?? session.account)),
+        standby && tool('users', `Switch to ${standby.name}`, () => view.app.logIn(standby.mode)),
         h('button', { onclick: logOut }, 'Log out')],
   ]);
 }
@@ -53,7 +54,7 @@ function toggleTheme() {
 }
 
 function showKeys() {
-  const keys = [['1 to 7', 'Open a screen'], ['/', 'Filter'], ['j, k', 'Next and previous row'], ['Enter', 'Open the row'],
+  const keys = [['1 to 8', 'Open a screen'], ['/', 'Filter'], ['j, k', 'Next and previous row'], ['Enter', 'Open the row'],
     ['r', 'Refresh'], ['t', 'Light or dark'], ['Esc', 'Close a dialog, or leave a field']];
   openDialog('Keys', [facts(keys.map(([key, what]) => [key, what])), h('footer.actions', closeButton('Close'))]);
 }
@@ -61,7 +62,7 @@ function showKeys() {
 /** @param {number} step */
 function focusRow(step) {
   /** @type {HTMLElement[]} */
-  const links = [...byId('screen').querySelectorAll(/** @type {'a'} */ ('td:first-child a, .finding a'))];
+  const links = [...byId('screen').querySelectorAll(/** @type {'a'} */ ('td:first-child a, .finding strong a'))];
   // biome-ignore lint/complexity/useIndexOf: the active element need not have the type of a link
   const at = links.findIndex((one) => one === document.activeElement);
   links[Math.min(links.length - 1, Math.max(0, at + step))]?.focus();

@@ -29,7 +29,7 @@ export class View {
 
   /**
    * @param {Session} session @param {string[]} path
-   * @param {{draw(): void, logIn(): void}} app
+   * @param {{draw(): void, logIn(needs: string): void, standby(): Session | undefined}} app
    */
   constructor(session, path, app) {
     this.session = session;

@@ -4,7 +4,7 @@ import { FULL, NEAR } from '../findings/finding.js';
 import { behind } from '../findings/groups.js';
 import { stringify } from '../nats/json.js';
 import { h } from './dom.js';
-import { brief, NONE, now, number, percent } from './format.js';
+import { brief, count, NONE, now, number, percent } from './format.js';
 import { href } from './view.js';
 
 /** Outlines in a square of 24. @type {Record<string, string>} */
@@ -16,11 +16,13 @@ const ICONS = {
   consumers: 'M12 3v11M8 10l4 4 4-4M4 15v5h16v-5',
   buckets: 'M4 6c0-4 16-4 16 0s-16 4-16 0l2 13c0 3 12 3 12 0l2-13',
   live: 'M12 12h.01M8.5 8.5a5 5 0 0 0 0 7M15.5 8.5a5 5 0 0 1 0 7M5.5 5.5a9 9 0 0 0 0 13M18.5 5.5a9 9 0 0 1 0 13',
+  mqtt: 'M7 7h10v10H7zM10 3v4M14 3v4M10 17v4M14 17v4M3 10h4M3 14h4M17 10h4M17 14h4',
   critical: 'M8 3h8l5 5v8l-5 5H8l-5-5V8zM12 8v5M12 16h.01',
   warning: 'M12 3l10 17H2zM12 10v4M12 17h.01',
   info: 'M12 3a9 9 0 1 0 .01 0M12 11v5M12 8h.01',
   good: 'M12 3a9 9 0 1 0 .01 0M8 12l3 3 5-6',
   lock: 'M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4',
+  users: 'M4 8h15l-4-4M20 16H5l4 4',
   refresh: 'M20 12a8 8 0 1 1-2.5-5.8M19 2v5h-5',
   theme: 'M20 14A8 8 0 1 1 10 4a7 7 0 0 0 10 10',
   keys: 'M3 6h18v12H3zM7 10h.01M12 10h.01M17 10h.01M8 14h8',
@@ -81,7 +83,7 @@ export const notice = (tone, text) => h(`div.notice.${tone}`, { 'data-key': `not
 /** Stands for what this user cannot see; nothing if they can. @param {View} view @param {'account' | 'any'} needs @param {string} title */
 export function locked({ session, app }, needs, title) {
   const obstacle = session.obstacle(needs);
-  const button = session.offersLogin && h('button.primary', { onclick: app.logIn }, 'Log in');
+  const button = session.offersLogin && h('button.primary', { onclick: () => app.logIn(needs) }, app.standby()?.mode === needs ? 'Switch the user' : 'Log in');
   return obstacle && h('section.card', blank('lock', title, obstacle, button));
 }
 
@@ -120,26 +122,31 @@ export function replicas({ info: { cluster }, source }) {
   }));
 }
 
-/** The most findings of one kind that are listed when the user asks for more. */
-const MORE = 50;
+/** How many findings of one kind are listed at first, and when the user asks for more. */
+const [FIRST, MORE] = [3, 50];
 
-/** How many are listed before that. One server's failure causes the same for all its groups. @param {Finding} finding */
-const firstOf = ({ kind }) => (kind === 'replica-behind' || kind === 'elected' ? 1 : 3);
+/** Says that there is more, and lists some of it when asked. @param {string} summary @param {Finding[]} all @param {(finding: Finding) => Child} item */
+const folded = (summary, all, item) =>
+  h('details', h('summary', summary, all.length > MORE && `; show the first ${MORE}`), h('ul', all.slice(0, MORE).map(item)));
+
+/** @param {Finding[]} effects */
+function effectList(effects) {
+  const down = effects.filter(({ kind }) => kind === 'no-quorum').length;
+  const summary = `${count(effects.length, 'more finding')} with this cause${down ? `; ${count(down, 'stream or consumer has', 'streams or consumers have')} no leader` : ''}`;
+  return folded(summary, effects, ({ kind, text, path, params }) => h('li.effect', { 'data-effect': kind }, link(path, brief(text), params)));
+}
 
 /** @param {Finding[]} findings @param {boolean} linked */
 export function findingList(findings, linked) {
-  const item = (/** @type {Finding} */ { kind, severity, text, advice, path, params }) =>
+  const item = (/** @type {Finding} */ { kind, severity, text, advice, path, params, effects = [] }) =>
     h(`li.finding.${severity}`, { 'data-kind': kind }, icon(severity),
-      h('div', h('strong', linked ? link(path, brief(text), params) : brief(text)), h('p.muted', advice)), badge(severity, severity));
+      h('div', h('strong', linked ? link(path, brief(text), params) : brief(text)), h('p.muted', advice), effects.length > 0 && effectList(effects)),
+      badge(severity, severity));
   const kinds = [...Map.groupBy(findings, ({ kind, severity }) => kind + severity)];
-  return h('ul.findings', kinds.map(([kind, all]) => {
-    const rest = all.slice(firstOf(all[0]));
-    const summary = `${number(rest.length)} more of this kind${rest.length > MORE ? `; show the first ${MORE}` : ''}`;
-    return [
-      all.slice(0, firstOf(all[0])).map(item),
-      rest.length > 0 && h('li.more', { 'data-key': kind }, h('details', h('summary', summary), h('ul', rest.slice(0, MORE).map(item)))),
-    ];
-  }));
+  return h('ul.findings', kinds.map(([kind, all]) => [
+    all.slice(0, FIRST).map(item),
+    all.length > FIRST && h('li.more', { 'data-key': kind }, folded(`${number(all.length - FIRST)} more of this kind`, all.slice(FIRST), item)),
+  ]));
 }
 
 /** The findings about what a screen shows; nothing if there are none. @param {Finding[]} findings */
