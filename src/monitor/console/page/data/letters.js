@@ -71,10 +71,11 @@ export function storedLetters(session, { stream, name }, count, wanted, below) {
     /** @type {string[]} */
     const keepers = (await session.api(js('STREAM.NAMES', [], { subject }))).streams ?? [];
     const keeper = keepers.find((one) => one === wanted) ?? keepers.at(0);
-    if (!keeper) return { keepers, keeper, total: 0, page: [] };
-    const total = (await subjects(session, keeper, subject)).rows.reduce((sum, [, letters]) => sum + Number(letters), 0);
-    return { keepers, keeper, total, page: total ? await newest(session, keeper, subject, count, below) : [] };
-  }, ({ page }) => 300 * page.length);
+    if (!keeper) return { keepers, keeper, total: 0, listed: 0, page: [] };
+    const { rows } = await subjects(session, keeper, subject);
+    const total = rows.reduce((sum, [, letters]) => sum + Number(letters), 0);
+    return { keepers, keeper, total, listed: rows.length, page: total ? await newest(session, keeper, subject, count, below) : [] };
+  }, ({ page, listed }) => 200 * page.length + listed);
 }
 
 /**

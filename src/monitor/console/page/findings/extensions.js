@@ -2,7 +2,7 @@
 
 import { lostBy, trendKey } from '../data/jetstream.js';
 import { growth } from '../data/trends.js';
-import { count, duration, rateLimit } from '../ui/format.js';
+import { count, duration, number, rateLimit } from '../ui/format.js';
 import { finding, NEWS } from './finding.js';
 
 /** @param {Asset} asset @param {string} title @param {string[]} path @param {Trends} trends @returns {Finding[]} */
@@ -24,7 +24,7 @@ export function extensionFindings(asset, title, path, trends) {
   /** A count that has grown lately is a warning; an older one may be long past. @param {string} kind @param {string} text @param {string} advice */
   const counted = (kind, text, advice) => {
     const { by, time } = growth(trends.points(trendKey('lost', asset)), NEWS);
-    const lately = by > 0 ? `; ${count(by, 'message')} in the last ${duration(time)}` : '';
+    const lately = by > 0 ? `; ${number(Math.min(by, lostBy(asset)))} of them in the last ${duration(time)}` : '';
     if (lostBy(asset) > 0) found.push(finding(kind, by > 0 ? 'warning' : 'info', path, `${title} ${text}${lately}.`, advice));
   };
   if (ext?.rate) {

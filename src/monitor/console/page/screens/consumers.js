@@ -92,7 +92,7 @@ export async function consumers(view) {
 
 /** @type {Setting[]} */
 const SETTINGS = [
-  subjectsSetting('filter_subjects', 'Filters', 'Separated by spaces; empty for all subjects'),
+  subjectsSetting('filter_subjects', 'Filters', 'Separated by spaces; empty for all'),
   DESCRIPTION,
   limitSetting('max_ack_pending', 'Max unacknowledged'),
   periodSetting('ack_wait', 'Ack wait', 'Such as 30s'),

@@ -20,13 +20,15 @@ export async function deadLetters(view, consumer) {
   /** @type {string} */
   const causes = consumer.info.config.metadata?.['ext.dead_letter'] ?? '';
   const [letters, kept] = await Promise.all([
-    storedLetters(session, consumer, PAGE + 1, params.keeper, params.from ? parseWhole(params.from) + 1n : undefined),
+    storedLetters(session, consumer, PAGE + 1, params.keeper, params.from ? parseWhole(params.from) + 1n : undefined)
+      // A user who may not read the stream of other consumers' letters still has the advisories.
+      .catch((error) => (causes ? Promise.reject(error) : undefined)),
     view.once(['letters'], () => keptLetters(session, consumer)),
   ]);
   const heard = session.letters.filter((letter) => letter.stream === consumer.stream && letter.consumer === consumer.name);
   // The advisory of a message that has a letter would list it twice, and stay when the letter is sent again.
   const named = [...new Map([...kept.letters, ...heard].map((one) => [one.id, one])).values()].filter(({ cause }) => !causes.includes(cause));
-  const stores = Boolean(causes) || letters.total > 0;
+  const stores = letters && (Boolean(causes) || letters.total > 0);
   return [stores && storedList(view, consumer, letters), (!stores || named.length > 0) && await advisories(view, consumer, named, kept.keepers)];
 }
 

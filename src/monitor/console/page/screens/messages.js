@@ -31,7 +31,7 @@ export async function messages(view, stream) {
     seq ? view.once(['message', seq], () => stored(session, stream, { seq: parseWhole(seq) })) : undefined,
   ]);
   return split(
-    [paramForm(view, [['subject', 'Subject filter'], ['from', 'Back from sequence or time'], ['text', 'Containing text']], 'Show'), list],
+    [paramForm(view, [['subject', 'Subject filter'], ['from', 'Sequence or time'], ['text', 'Containing text']], 'Show'), list],
     seq && card('Message', chosen ? messageView(chosen) : blank('info', `The stream has no message ${seq}`),
       [chosen && deleteButton(view, stream, chosen.seq), h('a', { href: view.link({ seq: '' }) }, 'Close')]));
 }
@@ -47,7 +47,7 @@ async function listed(view, stream) {
   const page = await view.once(['page', filter, below], () => newest(session, stream, filter, PAGE + 1, below));
   return [
     page.length ? rows(view, page.slice(0, PAGE)) : blank('streams', 'No messages', subject || from ? 'None match here.' : 'This stream is empty.'),
-    h('footer', h('span.muted', 'Newest first. Reading here takes nothing from the stream.'), turns(view, 'Older', page[PAGE]?.seq)),
+    h('footer', h('span.muted', 'Newest first, back from the sequence or time. Reading here takes nothing from the stream.'), turns(view, 'Older', page[PAGE]?.seq)),
   ];
 }
 
