@@ -15,6 +15,7 @@ use super::nkey::{NkeyError, PublicKey, decode_signature};
 use super::password;
 use super::permissions::Checker;
 use super::users::ConnectionType;
+use crate::base::lane::Busy;
 use crate::base::secret::Secret;
 use crate::model::{Rate, RateError};
 use crate::wire::x509::PeerCert;
@@ -188,12 +189,24 @@ pub enum Refusal {
     /// A tag of the client's JWT states a wrong rate limit.
     #[error("authentication error")]
     Rate(#[from] RateError),
+    /// The client has proven who it is, but exceeds the limit that this text names.
+    #[error("{0}")]
+    Limit(String),
+    /// Nothing was checked, since the login got no turn.
+    #[error("server is busy: too many logins are waiting, try again later")]
+    Busy,
     /// The client claims to come through a proxy that is not trusted.
     #[error("proxy is not trusted")]
     ProxyNotTrusted,
     /// The client must come through a trusted proxy.
     #[error("proxy connection required")]
     ProxyRequired,
+}
+
+impl From<Busy> for Refusal {
+    fn from(_: Busy) -> Self {
+        Self::Busy
+    }
 }
 
 impl Refusal {
@@ -263,6 +276,12 @@ impl std::fmt::Debug for PendingHash {
 }
 
 impl PendingHash {
+    /// The account and the user whose password it is.
+    pub(crate) fn owner(&self) -> (String, String) {
+        let user = if let Who::User(name) = &self.identity.who { name.as_str() } else { "" };
+        (self.identity.account.clone().unwrap_or_default(), user.to_owned())
+    }
+
     /// Computes the hash and returns the result.
     pub fn verify(mut self) -> Result<Box<Identity>, Refusal> {
         if !password::verify(&self.stored, &self.given) {

@@ -5,6 +5,7 @@
 
 pub mod authenticator;
 mod cert_map;
+pub(crate) mod checkers;
 pub mod claims;
 pub mod credentials;
 pub mod directory;

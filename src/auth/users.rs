@@ -76,7 +76,7 @@ impl ConnectionType {
 
 /// Allowed and denied subjects. In subscribe permissions, an entry may have a queue group after a
 /// space (`"foo.* workers.>"`).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SubjectPermission {
     /// Allowed subjects; `None` allows everything that is not denied.
     pub allow: Option<Vec<String>>,
@@ -85,7 +85,7 @@ pub struct SubjectPermission {
 }
 
 /// Permission to respond to requests on their reply subjects, even if those are not listed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ResponsePermission {
     /// Number of responses per request; a negative number means no limit.
     pub max_msgs: i32,
@@ -95,7 +95,7 @@ pub struct ResponsePermission {
 }
 
 /// What a user may publish and subscribe to.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Permissions {
     /// Publish permissions; `None` allows everything.
     pub publish: Option<SubjectPermission>,

@@ -6,38 +6,58 @@
 use super::Clock;
 use super::limits::LOGIN_WAIT_MAX;
 use super::tasks::TaskScope;
+use super::weak_map::WeakMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A number of turns, which are given in the order in which they are asked for.
+/// A number of turns, which go round among the owners of the work that waits.
 #[derive(Clone, Debug)]
-pub struct Lane(Arc<Semaphore>);
+pub struct Lane {
+    turns: Arc<Semaphore>,
+    /// The line of each owner. Only its first waits for a turn, so it delays other owners by one.
+    lines: Arc<WeakMap<String, Semaphore>>,
+}
+
+/// No turn came within [`LOGIN_WAIT_MAX`].
+#[derive(Clone, Copy, Debug)]
+pub struct Busy;
 
 impl Lane {
     /// A lane with this many turns at once.
     pub fn new(turns: usize) -> Self {
-        Self(Arc::new(Semaphore::new(turns)))
+        Self { turns: Arc::new(Semaphore::new(turns)), lines: Arc::default() }
     }
 
-    /// Waits for a turn, which ends when it is dropped; `None` after [`LOGIN_WAIT_MAX`].
-    pub async fn turn(&self, clock: &Clock) -> Option<OwnedSemaphorePermit> {
-        clock.timeout(LOGIN_WAIT_MAX, self.0.clone().acquire_owned()).await?.ok()
+    /// Waits for a turn, which ends when it is dropped. Each part of `owner` takes turns within the
+    /// part before it, as a user does within its account.
+    pub async fn turn(&self, clock: &Clock, owner: &[&str]) -> Result<OwnedSemaphorePermit, Busy> {
+        let waiting = async {
+            let mut first_in = Vec::new();
+            for parts in (1..=owner.len()).rev() {
+                let new = || Arc::new(Semaphore::new(1));
+                let line = self.lines.get_or_insert_with(owner[..parts].join(" "), new);
+                first_in.push(line.acquire_owned().await);
+            }
+            self.turns.clone().acquire_owned().await.ok()
+        };
+        clock.timeout(LOGIN_WAIT_MAX, waiting).await.flatten().ok_or(Busy)
     }
 
-    /// Runs blocking work in its turn; `None` if it gets none, or panics.
+    /// Runs blocking work in its turn; `None` if it panics.
     pub async fn run<T: Send + 'static>(
         &self,
         clock: &Clock,
         tasks: &TaskScope,
+        owner: &[&str],
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let turn = self.turn(clock).await?;
+    ) -> Result<Option<T>, Busy> {
+        let turn = self.turn(clock, owner).await?;
         let work = move || {
             // The work holds the turn itself, because its caller may stop waiting.
             let _turn = turn;
             work()
         };
-        tasks.blocking(work).await
+        Ok(tasks.blocking(work).await)
     }
 }
 
@@ -49,9 +69,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn nobody_waits_for_ever() {
         let (env, lane) = (Env::simulated(1), Lane::new(1));
-        let first = lane.turn(env.clock()).await;
-        assert!(first.is_some() && lane.turn(env.clock()).await.is_none());
+        let first = lane.turn(env.clock(), &["a"]).await;
+        assert!(first.is_ok() && lane.turn(env.clock(), &["a"]).await.is_err());
         drop(first);
-        assert!(lane.turn(env.clock()).await.is_some());
+        assert!(lane.turn(env.clock(), &["a"]).await.is_ok());
     }
 }

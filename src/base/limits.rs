@@ -70,10 +70,12 @@ pub const MONITOR_STALL_MAX: Duration = Duration::from_secs(10);
 pub const METRIC_LABEL_MAX: usize = 256;
 /// Most logins that an embedding program's hooks check at once. Further ones wait.
 pub const AUTH_HOOKS_MAX: usize = 64;
-/// Most accounts that are fetched from the resolver at once. Further ones wait.
+/// Most accounts that are fetched at once because a login names them. Further ones wait.
 pub const RESOLVER_FETCHES_MAX: usize = 64;
-/// Longest time that one account's imports spend on exporters that the resolver does not deliver. No
-/// other account is loaded or updated meanwhile.
+/// The same for those that a server or a trusted JWT names; one account's imports take an eighth.
+pub(crate) const TRUSTED_FETCHES_MAX: usize = 256;
+/// The search for an account's exporters ends when the resolver has delivered none for so long. The
+/// account's first logins wait for it.
 pub const MISSING_EXPORTERS_WAIT: Duration = Duration::from_secs(4);
 /// How long a login waits for its turn at a password hash, a hook or the resolver, and a monitoring
 /// request for its turn, before it is refused.

@@ -41,6 +41,7 @@ pub mod tally;
 pub mod tasks;
 pub mod text;
 pub mod turns;
+pub(crate) mod weak_map;
 pub mod zone;
 
 pub use clock::{Clock, Mono};

@@ -9,8 +9,10 @@ use crate::model::{Rate, StreamConfig, short_hash};
 use crate::wire::subject;
 use std::rc::Rc;
 
-/// How the reply subject of a repeat begins and ends.
-const REPEAT: (&[u8], &[u8]) = (b"$MQTT.JSA.", b".$AGAIN");
+/// How the reply subject of a repeat begins.
+pub(crate) const REPEAT_PREFIX: &str = "$MQTT.JSA.";
+/// How it begins and ends.
+const REPEAT: (&[u8], &[u8]) = (REPEAT_PREFIX.as_bytes(), b".$AGAIN");
 
 /// A stream that acknowledges a subject's messages on their reply subjects.
 #[derive(Clone, Debug, PartialEq, Eq)]

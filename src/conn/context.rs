@@ -12,7 +12,7 @@ use super::settings::Settings;
 use super::throttle::SharedLimits;
 use super::timers::Timers;
 use super::websocket;
-use crate::base::lane::Lane;
+use crate::base::lane::{Busy, Lane};
 use crate::base::limits::AUTH_HOOKS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::{TaskScope, half_the_cores};
@@ -44,7 +44,7 @@ pub enum Phase {
 /// The checks of credentials that take long. None of them waits for another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// Hashing the password of a client, a leaf node or a monitoring request.
+    /// Hashing the password of a client or a leaf node.
     Password,
     /// Hashing the password of a route or gateway.
     ServerPassword,
@@ -229,21 +229,22 @@ impl Context {
         self.phase.fetch_max(phase as u8, Ordering::AcqRel) < phase as u8
     }
 
-    /// Runs a check of credentials that takes long, outside the network threads. Returns `None` if
-    /// too many others are waiting, or if it panicked.
+    /// Runs a check of credentials that takes long, outside the network threads. It takes turns by
+    /// `owner` ([`Lane::turn`]). Returns `None` if it panicked.
     pub async fn check<T: Send + 'static>(
         &self,
         check: Check,
+        owner: &[&str],
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
+    ) -> Result<Option<T>, Busy> {
         let lane = match check {
             Check::Password => &self.passwords,
             Check::ServerPassword => &self.server_passwords,
             Check::Hook => &self.hooks,
         };
-        let checked = lane.run(self.hub.env.clock(), &self.tasks, work).await;
+        let checked = lane.run(self.hub.env.clock(), &self.tasks, owner, work).await;
         let line = "Credentials were refused unchecked: too many logins are waiting";
-        if checked.is_none() && self.first_in_a_while(line) {
+        if checked.is_err() && self.first_in_a_while(line) {
             self.hub.log.warn(format_args!("{line}"));
         }
         checked

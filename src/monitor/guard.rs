@@ -2,11 +2,14 @@
 
 use super::Monitor;
 use crate::auth::password::{needs_hashing, verify};
+use crate::base::lane::Lane;
+use crate::base::lock::{Mutex, Rank};
 use crate::base::secret::Secret;
 use crate::config::http_authorization::HttpAuthorization;
-use crate::conn::context::Check;
 use data_encoding::BASE64;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use sha2::{Digest, Sha256};
+use std::sync::Arc;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
@@ -17,6 +20,22 @@ pub enum Refused {
     Nameless,
     /// Its credentials are wrong.
     Wrong,
+    /// Its credentials got no turn to be checked.
+    Busy,
+}
+
+/// Checks hashed secrets apart from the logins of clients, and each right one only once.
+#[derive(Debug)]
+pub(super) struct Hashing {
+    lane: Lane,
+    /// For the password and the token, the digest of the last hash and secret that have matched.
+    verified: Mutex<[Option<[u8; 32]>; 2]>,
+}
+
+impl Default for Hashing {
+    fn default() -> Self {
+        Self { lane: Lane::new(1), verified: Mutex::new(Rank::Leaf, [None; 2]) }
+    }
 }
 
 /// The credentials of a request.
@@ -53,8 +72,8 @@ impl Given {
 }
 
 impl Monitor {
-    /// Checks the credentials of a request.
-    pub(super) async fn admit(&self, headers: &HeaderMap) -> Result<(), Refused> {
+    /// Checks the credentials of a request from the address `peer`.
+    pub(super) async fn admit(&self, headers: &HeaderMap, peer: &str) -> Result<(), Refused> {
         let options = self.ctx.settings.load().options.clone();
         let auth = &options.http_authorization;
         if !auth.wants_credentials() {
@@ -64,13 +83,37 @@ impl Monitor {
         let claim = Given::of(header).and_then(|given| given.claim(auth));
         let (stored, given) = claim.ok_or(Refused::Wrong)?;
         let matches = match needs_hashing(&stored) {
-            true => self
-                .ctx
-                .check(Check::Password, move || verify(&stored, &given))
-                .await
-                .unwrap_or(false),
+            true => {
+                self.matches_hash(usize::from(stored == auth.token), stored, given, peer).await?
+            }
             false => verify(&stored, &given),
         };
         if matches { Ok(()) } else { Err(Refused::Wrong) }
+    }
+
+    async fn matches_hash(
+        &self,
+        slot: usize,
+        stored: Secret,
+        given: Zeroizing<String>,
+        peer: &str,
+    ) -> Result<bool, Refused> {
+        let digest = Sha256::new().chain_update(stored.as_bytes()).chain_update(given.as_bytes());
+        let digest: Option<[u8; 32]> = Some(digest.finalize().into());
+        if self.hashing.verified.lock()[slot] == digest {
+            return Ok(true);
+        }
+        let hashing = Arc::clone(&self.hashing);
+        let check = move || {
+            // Another request with this secret may have had its turn meanwhile.
+            let is_known = hashing.verified.lock()[slot] == digest;
+            let matches = is_known || verify(&stored, &given);
+            if matches {
+                hashing.verified.lock()[slot] = digest;
+            }
+            matches
+        };
+        let checked = self.hashing.lane.run(self.clock(), &self.ctx.tasks, &[peer], check).await;
+        Ok(checked.map_err(|_| Refused::Busy)?.unwrap_or(false))
     }
 }

@@ -101,6 +101,7 @@ pub struct Monitor {
     /// Limit how many HTTP requests are answered at once. Health checks do not wait for others.
     answers: Lane,
     health_checks: Lane,
+    hashing: Arc<guard::Hashing>,
     /// Limits how many HTTP connections stay open between requests.
     kept: Arc<Semaphore>,
     /// HTTP request counts by endpoint.
@@ -137,6 +138,7 @@ impl Monitor {
             history: Arc::default(),
             answers: Lane::new(MONITOR_ANSWERS_MAX),
             health_checks: Lane::new(MONITOR_ANSWERS_MAX),
+            hashing: Arc::default(),
             kept: Arc::new(Semaphore::new(kept.min(MONITOR_KEPT_MAX))),
             requests: Arc::new(Mutex::new(Rank::Leaf, SortedMap::new())),
             over_http: true,

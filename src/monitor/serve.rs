@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, Version, header};
+use hyper::{Request, Response, StatusCode, Version, header};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use std::io;
@@ -86,7 +86,12 @@ impl Monitor {
             let (monitor, login) = (monitor.clone(), login.clone());
             async move {
                 let (head, _) = request.into_parts();
-                let admitted = monitor.admit(&head.headers).await;
+                let address = peer.ip().to_string();
+                let admitted = monitor.admit(&head.headers, &address).await;
+                if admitted == Err(Refused::Busy) {
+                    let text = "503 Service Unavailable: too many secrets wait to be checked\n";
+                    return Ok(monitor.dated(Reply::text(StatusCode::SERVICE_UNAVAILABLE, text)));
+                }
                 if let Err(refused) = admitted {
                     monitor.report(refused, peer);
                 }
@@ -109,8 +114,9 @@ impl Monitor {
                 // Listing many connections is slow; keep it off the threads that deliver messages.
                 let answering = monitor.clone();
                 let answer = move || answering.answer(&head, admitted.is_ok());
-                let answer = lane.run(monitor.clock(), &monitor.ctx.tasks, answer).await;
-                answer.ok_or(io::Error::other("it got no turn, or panicked"))
+                let answer =
+                    lane.run(monitor.clock(), &monitor.ctx.tasks, &[&address], answer).await;
+                answer.ok().flatten().ok_or(io::Error::other("it got no turn, or panicked"))
             }
         });
         let mut serving = http1::Builder::new()

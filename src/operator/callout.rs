@@ -3,8 +3,11 @@
 //! An account's claims list the users that run the callout service. Any other user's JWT only
 //! triggers the callout, whose response holds the claims that the client actually gets.
 
-use super::Operator;
 use super::login::{Member, Verdict, refused};
+use super::lookups::Asker;
+use super::resolver::FetchError;
+use super::{AccountError, Operator};
+use crate::auth::authenticator::Refusal;
 use crate::auth::claims::authorization::Response;
 use crate::auth::claims::sources::Source;
 use crate::auth::claims::{Claims, User};
@@ -58,7 +61,10 @@ impl Operator {
                  account {name:?}"
             )));
         }
-        let known = self.account(target).await.map_err(|e| {
+        let known = self.account_for(target, Asker::Trusted(name)).await.map_err(|e| {
+            if matches!(e, AccountError::Fetch(FetchError::Busy)) {
+                return Refusal::Busy;
+            }
             let on = format!("for auth callout response on account {name:?}");
             refused(format!("no valid account {target:?} {on}: {e}"))
         })?;

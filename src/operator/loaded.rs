@@ -76,7 +76,9 @@ mod tests {
             since: Default::default(),
             loaded_ns: 0,
             removed: false,
+            loading: tokio::sync::watch::channel(()).1,
             defaults: Default::default(),
+            checkers: Arc::default(),
             permission_tokens: Arc::default(),
             data_warning: Once::new(),
         })

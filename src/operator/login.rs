@@ -2,6 +2,8 @@
 //!
 //! The debug log names the first check that fails. Go: `auth.go processClientOrLeafAuthentication`.
 
+use super::lookups::Asker;
+use super::resolver::FetchError;
 use super::{AccountError, Known, Operator};
 use crate::auth::authenticator::Refusal;
 use crate::auth::claims::sources::{Restriction, Source};
@@ -114,8 +116,8 @@ pub enum Standing {
     AccountExpired,
     /// The user's JWT is revoked.
     Revoked,
-    /// The user may not connect any more; the reason is for the log only.
-    Refused(String),
+    /// The user may not connect any more.
+    Refused(Refusal),
     /// The key that signed the user was removed, or its scope changed.
     SignerChanged,
 }
@@ -144,10 +146,13 @@ impl Operator {
         }
         let name = user.account();
         self.check_pinned(name)?;
-        let known = self.account(name).await.map_err(|e| match e {
-            AccountError::Expired => refused("Account JWT has expired"),
-            e => refused(format!("Account JWT lookup error: {e}")),
-        })?;
+        let address = login.source.ip.map(|ip| ip.to_string()).unwrap_or_default();
+        let known =
+            self.account_for(name, Asker::Stranger(&address)).await.map_err(|e| match e {
+                AccountError::Fetch(FetchError::Busy) => Refusal::Busy,
+                AccountError::Expired => refused("Account JWT has expired"),
+                e => refused(format!("Account JWT lookup error: {e}")),
+            })?;
         let limits = self.limits(&user, &known, false)?;
         if !limits.bearer_token {
             check_signature(&user.subject, login)?;
@@ -195,7 +200,7 @@ impl Operator {
         }
         let until_expiry = user.left(self.env().clock().wall_ns());
         let valid_for = [in_range, until_expiry].into_iter().flatten().min();
-        self.member(user, jwt, known, limits, valid_for, None).map(Box::new)
+        self.member(user, jwt, known, limits, valid_for).map(Box::new)
     }
 
     /// The user's limits and permissions, from its claims or its scoped signing key's template.
@@ -222,7 +227,6 @@ impl Operator {
             .map_err(|e| refused(format!("User JWT generated invalid permissions: {e}")))
     }
 
-    /// `before` are the permissions that a connected user has.
     fn member(
         &self,
         user: &Claims<User>,
@@ -230,7 +234,6 @@ impl Operator {
         account: Arc<Known>,
         limits: &Limits,
         valid_for: Option<Duration>,
-        before: Option<&Arc<Checker>>,
     ) -> Result<Member, Refusal> {
         Rate::of_tags(&user.body.tags)?;
         let of_account = &account.claims.body.limits;
@@ -242,7 +245,7 @@ impl Operator {
             (most(limits.subs, of_account.subs), most(limits.payload, of_account.payload));
         let permissions = match limits.grants().to_options() {
             None => account.default_permissions(self)?,
-            own => self.compile(&account, own, before)?,
+            own => self.compile(&account, own)?,
         };
         let profile = Profile {
             jwt: if limits.bearer_token { String::new() } else { str::to_owned(&jwt) },
@@ -269,36 +272,39 @@ impl Operator {
         &self,
         account: &Known,
         permissions: Option<Permissions>,
-        before: Option<&Arc<Checker>>,
     ) -> Result<Option<Arc<Checker>>, Refusal> {
         let permissions = match account.has_service() {
             true => Some(permissions.unwrap_or_default().without_callout()),
             false => permissions,
         };
         let Some(permissions) = permissions else { return Ok(None) };
-        // Keep an unchanged checker, since match caches are keyed by its id.
-        if let Some(before) = before.filter(|before| *before.listed() == permissions) {
-            return Ok(Some(before.clone()));
-        }
         let (tokens, max) = (permissions.token_count(), CLAIMED_PERMISSION_TOKENS_MAX);
         if tokens > max {
-            return Err(refused(format!("Invalid permissions: more than {max} tokens in all")));
-        }
-        // A template makes them of a short JWT, and each connection has its own.
-        let mut charge =
-            (tokens > LARGE_PERMISSION_TOKENS).then(|| account.permission_tokens.hold());
-        let max = ACCOUNT_PERMISSION_TOKENS_MAX;
-        if charge.as_mut().is_some_and(|charge| charge.grow(tokens) > max) {
-            return Err(refused(format!(
-                "The large permissions of the account's connections have more than {max} tokens"
+            return Err(Refusal::Limit(format!(
+                "maximum size of permissions exceeded: {tokens} tokens, and a user may have {max}"
             )));
         }
         long_step::count(tokens);
-        let compile = || Checker::compile(&permissions, &self.checker_ids);
-        match long_step::run_if(tokens >= LONG_PERMISSIONS, compile) {
-            Ok(checker) => Ok(Some(Arc::new(checker.holding(charge)))),
-            Err(e) => Err(refused(format!("Invalid permissions: {e}"))),
-        }
+        let compile = || {
+            // A template makes them of a short JWT, and each user may have other ones.
+            let mut charge =
+                (tokens > LARGE_PERMISSION_TOKENS).then(|| account.permission_tokens.hold());
+            let max = ACCOUNT_PERMISSION_TOKENS_MAX;
+            if charge.as_mut().is_some_and(|charge| charge.grow(tokens) > max) {
+                return Err(Refusal::Limit(format!(
+                    "maximum size of the permissions in account {} exceeded: different ones of \
+                     more than {LARGE_PERMISSION_TOKENS} tokens may have {max} in all; use \
+                     wildcards, or give users the same permissions",
+                    account.claims.subject
+                )));
+            }
+            let compile = || Checker::compile(&permissions, &self.checker_ids);
+            match long_step::run_if(tokens >= LONG_PERMISSIONS, compile) {
+                Ok(checker) => Ok(checker.holding(charge)),
+                Err(e) => Err(refused(format!("Invalid permissions: {e}"))),
+            }
+        };
+        account.checkers.share(&permissions, compile).map(Some)
     }
 
     /// Whether the claims of the user's account have changed since the user was checked. An update
@@ -330,7 +336,7 @@ impl Operator {
         let permissions = match limits.grants().to_options() {
             None if has_permissions => Ok(None),
             None => known.default_permissions(self),
-            scoped => self.compile(&known, scoped, None),
+            scoped => self.compile(&known, scoped),
         };
         let max_payload = limits.payload.and_then(|max| usize::try_from(max).ok());
         !account::is_revoked(&known.claims.body.revocations, &user.subject, at)
@@ -342,7 +348,7 @@ impl Operator {
     pub fn review(&self, member: &Member) -> Standing {
         let before = &member.account;
         let Some(known) = self.known(&before.claims.subject) else {
-            return Standing::Refused("Account JWT is gone".to_owned());
+            return Standing::Refused(refused("Account JWT is gone"));
         };
         if self.has_expired(&known) {
             return Standing::AccountExpired;
@@ -351,14 +357,14 @@ impl Operator {
         if member.admitted_as.is_none()
             && let Err(refusal) = self.check_pinned(&known.claims.subject)
         {
-            return Standing::Refused(refusal.detail());
+            return Standing::Refused(refusal);
         }
         if Arc::ptr_eq(&known, before) {
             return Standing::Member(Box::new(member.clone()));
         }
         let user = match claims::decode::<User>(&member.jwt) {
             Ok(user) => user,
-            Err(e) => return Standing::Refused(format!("User JWT not valid: {e}")),
+            Err(e) => return Standing::Refused(refused(format!("User JWT not valid: {e}"))),
         };
         let strict = self.trust.is_strict(&known.claims.issuer);
         let signer = known.claims.signing_key(&user.issuer, strict);
@@ -369,21 +375,20 @@ impl Operator {
             return Standing::SignerChanged;
         };
         if limits.bearer_token && known.claims.body.limits.disallow_bearer {
-            return Standing::Refused("Bearer User JWT not allowed".to_owned());
+            return Standing::Refused(refused("Bearer User JWT not allowed"));
         }
         if account::is_revoked(&known.claims.body.revocations, &user.subject, user.issued_at) {
             return Standing::Revoked;
         }
-        let (jwt, permissions) = (member.jwt.clone(), member.permissions.as_ref());
-        match self.member(&user, jwt, known, &limits, member.valid_for, permissions) {
+        match self.member(&user, member.jwt.clone(), known, &limits, member.valid_for) {
             Ok(new) if before.has_service() && !member.is_external() && new.is_external() => {
-                Standing::Refused("User is no longer an auth callout user".to_owned())
+                Standing::Refused(refused("User is no longer an auth callout user"))
             }
             Ok(mut new) => {
                 new.admitted_as.clone_from(&member.admitted_as);
                 Standing::Member(Box::new(new))
             }
-            Err(refusal) => Standing::Refused(refusal.detail()),
+            Err(refusal) => Standing::Refused(refusal),
         }
     }
 }
@@ -399,8 +404,7 @@ impl Known {
         if let Some(compiled) = self.defaults.get() {
             return Ok(compiled.clone());
         }
-        let compiled =
-            operator.compile(self, self.claims.body.default_permissions.to_options(), None)?;
+        let compiled = operator.compile(self, self.claims.body.default_permissions.to_options())?;
         Ok(self.defaults.get_or_init(|| compiled).clone())
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! mod.rs       finds and verifies accounts; follows the configuration
 //! loaded.rs    the loaded accounts and their indexes
+//! lookups.rs   fetches JWTs, in turns and once for each name
 //! updates.rs   applies new JWTs, deletions and expiries
 //! resolver/    where account JWTs come from: memory, a web server, a directory
 //! login.rs     authenticates user JWTs
@@ -18,6 +19,7 @@
 mod callout;
 mod loaded;
 mod login;
+mod lookups;
 mod options;
 mod requests;
 pub mod resolver;
@@ -26,16 +28,14 @@ mod updates;
 
 pub use login::{Issued, Login, Member, Profile, Standing, Verdict};
 
+use crate::auth::checkers::Checkers;
 use crate::auth::claims::account::Import;
 use crate::auth::claims::{self, Account, Claims, ClaimsError};
-use crate::auth::nkey::{Kind, PublicKey};
 use crate::auth::permissions::{Checker, CheckerIds};
-use crate::base::lane::Lane;
-use crate::base::limits::{ACCOUNT_DISPLAY_NAME_MAX, RESOLVER_FETCHES_MAX};
+use crate::base::limits::ACCOUNT_DISPLAY_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedSet;
 use crate::base::tally::Tally;
-use crate::base::text::go_duration;
 use crate::base::{Env, Mono, long_step};
 use crate::broker::Hub;
 use crate::config::accounts::AccountOptions;
@@ -43,20 +43,20 @@ use crate::config::options::Options;
 use crate::logging::Logger;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use loaded::Loaded;
-use resolver::directory::{Directory, StoreError};
+use lookups::{Asker, LookUps};
+use resolver::directory::Directory;
 use resolver::{FetchError, Resolver};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use updates::Change;
 
 /// How long the server waits before it fetches the claims of the same account again.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the server waits before it looks again whether an expired account was renewed.
 const RENEWAL_CHECK: Duration = Duration::from_secs(60);
-/// Longer look-ups are logged.
-const FETCH_REPORTED: Duration = Duration::from_secs(1);
 
 /// Runs `work` that reads all of a JWT, which may be long.
 fn read<T>(jwt: &str, work: impl FnOnce() -> T) -> T {
@@ -116,9 +116,12 @@ pub struct Known {
     removed: bool,
     /// The activations of the imports, in their order; `None` where there is none.
     tokens: Vec<Option<Token>>,
-    /// The default user permissions, compiled on first use. Kept across updates that do not change
-    /// them, because match caches are keyed by the checker's id.
+    /// Closes when the account's first claims are in effect, with the imports that can be had.
+    loading: watch::Receiver<()>,
+    /// The default user permissions, compiled on first use.
     defaults: OnceLock<Option<Arc<Checker>>>,
+    /// Its users' permissions. Kept across updates, because match caches are keyed by a checker's id.
+    checkers: Arc<Checkers>,
     /// The tokens in its users' large permissions; kept across updates.
     permission_tokens: Arc<Tally>,
     /// Logs the first user with a `data` limit.
@@ -215,14 +218,11 @@ pub struct Operator {
     accounts: Mutex<Loaded>,
     /// Accounts that could not be loaded because their latest trusted JWT had expired.
     lapsed: Mutex<SortedSet<String>>,
-    /// Limits how many accounts are fetched at once.
-    fetches: Lane,
+    look_ups: LookUps,
     /// The accounts that [`Operator::retry`] is busy with.
     retrying: Mutex<SortedSet<String>>,
-    /// Serializes account updates.
+    /// Serializes account updates. Nobody who holds it waits for the network.
     changing: Arc<tokio::sync::Mutex<()>>,
-    /// Accounts that are loaded, but whose limits and imports do not hold yet.
-    unapplied: Mutex<SortedSet<String>>,
     /// Wakes the expiry task, since an update may have added an earlier deadline.
     changed: Notify,
     host: OnceLock<Weak<dyn Host>>,
@@ -257,10 +257,9 @@ impl Operator {
             resolver_replaced: Notify::new(),
             accounts: Mutex::new(Rank::AccountRegistry, Loaded::default()),
             lapsed: Mutex::new(Rank::Leaf, SortedSet::new()),
-            fetches: Lane::new(RESOLVER_FETCHES_MAX),
+            look_ups: LookUps::default(),
             retrying: Mutex::new(Rank::Leaf, SortedSet::new()),
             changing: Arc::default(),
-            unapplied: Mutex::new(Rank::Leaf, SortedSet::new()),
             changed: Notify::new(),
             host: OnceLock::new(),
             requests: OnceLock::new(),
@@ -312,11 +311,19 @@ impl Operator {
     /// # Errors
     /// If the account does not exist or cannot be trusted.
     pub async fn account(&self, name: &str) -> Result<Arc<Known>, AccountError> {
-        let mut known = self.known(name);
-        if known.is_some() && self.unapplied.lock().contains(name) {
-            drop(self.changing.lock().await);
-            known = self.known(name);
-        }
+        self.account_for(name, Asker::Trusted("")).await
+    }
+
+    /// The account of that name, if it is loaded, once its first claims are in effect.
+    async fn in_effect(&self, name: &str) -> Option<Arc<Known>> {
+        let mut loading = self.known(name)?.loading.clone();
+        // Nothing is ever sent; the error is the signal.
+        let _ = loading.changed().await;
+        self.known(name)
+    }
+
+    async fn account_for(&self, name: &str, asker: Asker<'_>) -> Result<Arc<Known>, AccountError> {
+        let known = self.in_effect(name).await;
         if let Some(known) = &known {
             let stands_in = known.jwt.is_empty();
             let expired = self.has_expired(known);
@@ -331,13 +338,15 @@ impl Operator {
                 return if expired { Err(AccountError::Expired) } else { Ok(known.clone()) };
             }
         }
-        // Anybody can sign a user's JWT that names any account.
-        let fetched = match self.fetches.turn(self.env().clock()).await {
-            Some(_turn) => self.fetch(name).await,
-            None => Err(FetchError::Busy),
-        };
+        let is_vouched_for = known.is_some() || self.pinned.load().contains(name);
+        let fetched =
+            self.find(name, if is_vouched_for { Asker::Trusted(name) } else { asker }).await;
         match (fetched, known) {
-            (Ok(jwt), _) => self.take_over(name, &jwt).await,
+            (Ok(jwt), _) => {
+                self.take_over(name, &jwt).await?;
+                let known = self.in_effect(name).await;
+                known.filter(|known| !self.has_expired(known)).ok_or(AccountError::Expired)
+            }
             (Err(_), Some(known)) if !self.has_expired(&known) => Ok(known),
             (Err(_), Some(_)) => Err(AccountError::Expired),
             (Err(e), None) => Err(e.into()),
@@ -351,7 +360,7 @@ impl Operator {
         }
         let (operator, name) = (self.clone(), name.to_owned());
         self.hub.tasks.spawn_abortable(async move {
-            // `fetch` logs a failure.
+            // The look-up logs a failure.
             if operator.account(&name).await.is_err() {
                 let lapsed = operator.is_expired(&name);
                 operator
@@ -362,37 +371,6 @@ impl Operator {
             }
             operator.retrying.lock().remove(&name);
         });
-    }
-
-    async fn fetch(&self, name: &str) -> Result<String, FetchError> {
-        let Some(resolver) = self.resolver.load_full() else { return Err(FetchError::NoResolver) };
-        if PublicKey::parse_kind(name, Kind::Account).is_err() {
-            return Err(FetchError::Name);
-        }
-        let start = self.env().clock().now();
-        let fetched = match resolver.directory() {
-            // A slow disk must not hold the network thread of whoever names an account.
-            Some(directory) => {
-                let name = name.to_owned();
-                let loaded = self.on_disk(directory, move |d, env| d.load(env, &name)).await;
-                loaded.map_or(Err(FetchError::Missing), |loaded| Ok(loaded?))
-            }
-            None => resolver.fetch(self.env(), name).await,
-        };
-        let fetched = match fetched {
-            Err(FetchError::Directory(StoreError::Missing(_))) => self.ask_others(name).await,
-            fetched => fetched,
-        };
-        let took = self.env().clock().now().since(start);
-        let line = format!("Account [{name}] fetch took {}", go_duration(took));
-        match took > FETCH_REPORTED {
-            true => self.log().warn(format_args!("{line}")),
-            false => self.log().debug(format_args!("{line}")),
-        }
-        if let Err(e) = &fetched {
-            self.log().warn(format_args!("Account fetch failed: {e}"));
-        }
-        fetched
     }
 
     /// Decodes the JWT of an account and checks whether it can be trusted now.
@@ -453,8 +431,9 @@ impl Operator {
             ..Default::default()
         };
         self.log().info(format_args!("Using bootstrapping system account"));
-        self.remember(claims, "");
-        self.tell(SortedSet::from([name.clone()])).await;
+        let mut change = Change::of(name);
+        let known = self.remember(claims, "", &mut change);
+        self.apply(vec![known], &mut change).await;
         Ok(())
     }
 

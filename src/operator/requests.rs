@@ -19,22 +19,20 @@ use super::resolver::directory::Directory;
 use crate::auth::claims::{self, Account, Claims};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::Env;
-use crate::base::lock::{Mutex, Rank};
-use crate::base::sorted::SortedMap;
 use crate::broker;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{
-    Account as BrokerAccount, Arrival, Endpoint, Post, Posts, Sender, Service, Subscription,
-    service,
+    Account as BrokerAccount, Arrival, Endpoint, Hears, Post, Posts, Requester, ScopedSubscription,
+    Sender, Service, Subscription, service,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// A subject, the queue group of the server's subscription, and what to do.
 type Route<'a> = (&'a [u8], &'a [u8], Ask);
@@ -63,21 +61,18 @@ enum Ask {
     List,
     Pack,
     Delete,
-    /// A response to this server's look-up.
-    Found,
     /// A part of the response to this server's `PACK` request.
     Merge,
 }
 
 impl Ask {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 7] = [
         Self::Update,
         Self::UpdateOf,
         Self::LookUp,
         Self::List,
         Self::Pack,
         Self::Delete,
-        Self::Found,
         Self::Merge,
     ];
 }
@@ -113,26 +108,9 @@ pub(super) struct Requests {
     merges: AtomicUsize,
     /// The prefix of reply subjects; a look-up's number follows.
     inbox: String,
-    /// Look-ups that wait for an answer, by number.
-    lookups: Mutex<SortedMap<u64, LookUp>>,
-}
-
-/// Forgets a look-up when it ends, also if the connection that caused it closes first.
-struct Waiting<'a>(&'a Requests, u64);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        drop(self.0.lookups.lock().remove(&self.1));
-    }
-}
-
-/// A look-up that waits for an answer.
-#[derive(Debug)]
-struct LookUp {
-    /// Gets the JWT, or an empty text if no server has it.
-    found: oneshot::Sender<String>,
-    /// Servers that have not answered.
-    left: usize,
+    /// Gets the responses to look-ups.
+    requester: Arc<Requester>,
+    _responses: ScopedSubscription,
 }
 
 impl Operator {
@@ -140,6 +118,8 @@ impl Operator {
     pub fn serve_requests(self: &Arc<Self>, system: &Arc<BrokerAccount>) {
         let (queue, mut waiting) = mpsc::unbounded_channel();
         let hub = &self.hub;
+        let inbox = format!("$SYS._INBOX.{:016x}.", hub.rng().next_u64());
+        let requester = Requester::new(hub, Hears::Account);
         let requests = Arc::new(Requests {
             account: system.clone(),
             endpoint: OnceLock::new(),
@@ -147,8 +127,9 @@ impl Operator {
             room: Arc::new(Semaphore::new(QUEUED_MAX)),
             dropped: AtomicUsize::new(0),
             merges: AtomicUsize::new(0),
-            inbox: format!("$SYS._INBOX.{:016x}.", hub.rng().next_u64()),
-            lookups: Mutex::new(Rank::Leaf, SortedMap::new()),
+            _responses: requester.listen(system, &format!("{inbox}*")),
+            inbox,
+            requester,
         });
         let service: Weak<dyn Service> = Arc::<Requests>::downgrade(&requests) as _;
         let endpoint = requests.endpoint.get_or_init(|| service::endpoint(hub, service));
@@ -182,9 +163,8 @@ impl Operator {
         let Some(requests) = self.requests.get() else { return };
         let Some(endpoint) = requests.endpoint.get() else { return };
         let full = self.directory().map(|directory| directory.options().full);
-        let (found, pack) = (format!("{}*", requests.inbox), requests.pack_inbox());
-        let inboxes: [Route<'_>; 2] =
-            [(found.as_bytes(), b"", Ask::Found), (pack.as_bytes(), b"", Ask::Merge)];
+        let pack = requests.pack_inbox();
+        let inboxes: [Route<'_>; 1] = [(pack.as_bytes(), b"", Ask::Merge)];
         let all: [(&[Route<'_>], bool); 4] = [
             (&UPDATES, true),
             (&CACHE, full.is_some()),
@@ -226,16 +206,23 @@ impl Operator {
             return Err(FetchError::Timeout);
         }
         let timeout = directory.options().timeout.unwrap_or(LOOK_UP_TIMEOUT);
-        let (found, answer) = oneshot::channel();
-        let number = self.hub.rng().next_u64();
-        requests.lookups.lock().insert(number, LookUp { found, left });
-        let waiting = Waiting(requests, number);
-        let reply = format!("{}{number}", requests.inbox);
-        requests.send(self, subject.as_bytes(), reply.as_bytes(), [&b""[..]]);
-        let answer = self.env().clock().timeout(timeout, answer).await;
-        drop(waiting);
-        let jwt = answer.and_then(Result::ok).ok_or(FetchError::Timeout)?;
-        if jwt.is_empty() {
+        let end = self.env().clock().now().after(timeout);
+        let was_deleted = directory.is_deleted(self.env(), name);
+        let reply = format!("{}{}", requests.inbox, self.hub.rng().next_u64());
+        let mut replies = requests.requester.expect(reply);
+        requests.send(self, subject.as_bytes(), replies.subject(), [&b""[..]]);
+        let mut jwt = String::new();
+        // An empty response means that one server lacks the JWT.
+        for _ in 0..left.max(1) {
+            let response = replies.before(end).await.ok_or(FetchError::Timeout)?;
+            jwt = String::from_utf8_lossy(&response.payload).into_owned();
+            if !jwt.is_empty() {
+                break;
+            }
+        }
+        drop(replies);
+        // The other server may have answered just before it got the deletion, too.
+        if jwt.is_empty() || !was_deleted && directory.is_deleted(self.env(), name) {
             return Err(FetchError::Missing);
         }
         // The caller refuses a foreign JWT. On disk, it would hide the real one from later look-ups.
@@ -285,7 +272,7 @@ impl Operator {
                 let lines = lines.iter().map(|line| line.as_bytes());
                 requests.send(self, &request.reply, b"", lines.chain([&b""[..]]));
             }
-            (Ask::Found | Ask::Merge, _) | (_, None) => {}
+            (_, None) => {}
         }
     }
 
@@ -550,26 +537,6 @@ impl Requests {
     }
 }
 
-impl Requests {
-    /// Passes a response to its look-up. An empty one means that the responder lacks the JWT.
-    fn found(&self, arrival: &Arrival<'_>) {
-        let subject = String::from_utf8_lossy(arrival.subject);
-        let number = subject.strip_prefix(&self.inbox).and_then(|number| number.parse().ok());
-        let Some(number) = number else { return };
-        let waiting = {
-            let mut lookups = self.lookups.lock();
-            let Some(lookup) = lookups.get_mut(&number) else { return };
-            lookup.left = lookup.left.saturating_sub(1);
-            let goes_on = arrival.payload.is_empty() && lookup.left > 0;
-            if goes_on { None } else { lookups.remove(&number) }
-        };
-        if let Some(waiting) = waiting {
-            // The look-up may have ended in the meantime.
-            let _ = waiting.found.send(String::from_utf8_lossy(arrival.payload).into_owned());
-        }
-    }
-}
-
 impl Service for Requests {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, _: &mut Posts) {
         // This server's own empty answer to a look-up would count as that of another one.
@@ -579,10 +546,6 @@ impl Service for Requests {
         for arrival in arrivals {
             let ask = Ask::ALL.into_iter().find(|ask| arrival.sub.sid()[0] == *ask as u8);
             let Some(ask) = ask else { continue };
-            if ask == Ask::Found {
-                self.found(arrival);
-                continue;
-            }
             if ask != Ask::Merge && arrival.sender(by) == Sender::Answer {
                 continue;
             }

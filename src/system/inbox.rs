@@ -3,13 +3,13 @@
 use super::System;
 use super::message::{Body, Message};
 use super::requests::Request;
+use crate::base::Mono;
 use crate::base::limits::FORWARDED_PER_ACCOUNT;
-use crate::base::sorted::SortedMap;
+use crate::broker::Replies;
 use crate::model::short_hash;
 use crate::wire::subject;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
 
 /// How long other servers have to answer a request that this one passes on.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,29 +17,17 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The prefix of the subjects on which servers get answers.
 pub(super) const INBOX: &str = "$SYS._INBOX.";
 
-/// Requests to other servers that wait for answers.
-#[derive(Debug, Default)]
-pub(super) struct Asking {
-    by_reply: SortedMap<String, mpsc::UnboundedSender<Vec<u8>>>,
-    /// How many each account has, by its name.
-    counts: SortedMap<String, usize>,
-}
-
-/// The answers to one request. Those that come after it is dropped are ignored.
+/// The answers to one request.
 pub(super) struct Answers {
-    system: Arc<System>,
-    asker: String,
-    reply: String,
-    pub(super) arrivals: mpsc::UnboundedReceiver<Vec<u8>>,
+    replies: Replies,
+    /// Its holders are the account's open requests.
+    _open: Arc<()>,
 }
 
-impl Drop for Answers {
-    fn drop(&mut self) {
-        let mut asking = self.system.asking.lock();
-        asking.by_reply.remove(&self.reply);
-        if let Some(count) = asking.counts.remove(&self.asker).filter(|count| *count > 1) {
-            asking.counts.insert(std::mem::take(&mut self.asker), count - 1);
-        }
+impl Answers {
+    /// The next answer, unless `end` comes first.
+    pub(super) async fn before(&mut self, end: Mono) -> Option<Vec<u8>> {
+        Some(self.replies.before(end).await?.payload)
     }
 }
 
@@ -52,35 +40,22 @@ impl System {
     /// Asks the other servers on behalf of `request`; `None` if too many requests of its account
     /// wait for answers already, or a route or gateway cannot keep up.
     pub(super) fn ask_servers(
-        self: &Arc<Self>,
+        &self,
         request: &Request,
         subject: &str,
         body: Body,
     ) -> Option<Answers> {
-        if self.account.backlogged_link().is_some() {
+        let open = self.asking.get_or_insert_with(request.asker.clone(), Arc::default);
+        if Arc::strong_count(&open) > FORWARDED_PER_ACCOUNT
+            || self.account.backlogged_link().is_some()
+        {
             return None;
         }
         let reply = format!("{INBOX}{}.{}", self.hash(), self.ctx.hub.rng().next_u64());
-        let (asker, (sender, arrivals)) = (request.asker.clone(), mpsc::unbounded_channel());
-        {
-            let mut asking = self.asking.lock();
-            let count = asking.counts.entry(asker.clone()).or_default();
-            if *count >= FORWARDED_PER_ACCOUNT {
-                return None;
-            }
-            *count += 1;
-            asking.by_reply.insert(reply.clone(), sender);
-        }
-        let question = Message { reply: reply.clone().into_bytes(), ..self.message(subject, body) };
+        let replies = self.requester.expect(reply);
+        let question = Message { reply: replies.subject().to_vec(), ..self.message(subject, body) };
         self.send_for(request, question);
-        Some(Answers { system: self.clone(), asker, reply, arrivals })
-    }
-
-    /// Hands an answer to the request that waits for it.
-    pub(super) fn take_answer(&self, reply: &str, payload: Vec<u8>) {
-        let sender = self.asking.lock().by_reply.get(reply).cloned();
-        // The request may have ended just now.
-        let _ = sender.map(|sender| sender.send(payload));
+        Some(Answers { replies, _open: open })
     }
 
     /// Passes a client's request about its own account on to the other servers, and their answers
@@ -97,12 +72,10 @@ impl System {
         let Some(mut answers) = self.ask_servers(request, &subject, body) else { return };
         let (system, request) = (self.clone(), request.without_payload());
         self.ctx.tasks.spawn_abortable(async move {
-            let passing = async {
-                while let Some(answer) = answers.arrivals.recv().await {
-                    system.send(request.response(Body::Plain(answer)));
-                }
-            };
-            system.ctx.hub.env.clock().timeout(FORWARD_TIMEOUT, passing).await;
+            let end = system.ctx.hub.env.clock().now().after(FORWARD_TIMEOUT);
+            while let Some(answer) = answers.before(end).await {
+                system.send(request.response(Body::Plain(answer)));
+            }
         });
     }
 }

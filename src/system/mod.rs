@@ -35,7 +35,8 @@ use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
 use crate::base::turns::Turns;
-use crate::broker::{Account, Endpoint, Service, Subscription, service};
+use crate::base::weak_map::WeakMap;
+use crate::broker::{Account, Endpoint, Hears, Requester, Service, Subscription, service};
 use crate::conn::{Context, Observer};
 use crate::monitor::links::SYSTEM_SERVICES;
 use crate::monitor::{Monitor, QueueLength, SystemQueues};
@@ -66,7 +67,9 @@ pub struct System {
     heard: Mutex<SortedMap<String, Mono>>,
     /// Notified when a server is heard for the first time.
     newcomer: Notify,
-    asking: Mutex<inbox::Asking>,
+    requester: Arc<Requester>,
+    /// Counts the requests to other servers that wait for answers, by account.
+    asking: WeakMap<String, ()>,
     /// Set once the shutdown event is queued; no further events follow.
     ended: AtomicBool,
 }
@@ -94,7 +97,8 @@ impl System {
             served: Mutex::new(Rank::AccountRegistry, SortedMap::new()),
             heard: Mutex::new(Rank::AccountRegistry, SortedMap::new()),
             newcomer: Notify::new(),
-            asking: Mutex::new(Rank::Leaf, inbox::Asking::default()),
+            requester: Requester::new(&ctx.hub, Hears::Servers),
+            asking: WeakMap::default(),
             ended: AtomicBool::new(false),
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&system) as _;

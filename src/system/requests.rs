@@ -277,7 +277,7 @@ impl Service for System {
                 continue;
             }
             if request.subject.starts_with(INBOX) {
-                self.take_answer(&request.subject, request.payload);
+                self.requester.deliver(arrival);
                 continue;
             }
             // Most servers have nothing to say, and need not wake a thread for that.

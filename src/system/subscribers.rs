@@ -92,13 +92,11 @@ impl System {
         };
         let (system, request) = (self.clone(), request.without_payload());
         self.ctx.tasks.spawn_abortable(async move {
-            let adding = async {
-                for _ in 0..expected {
-                    let Some(answer) = answers.arrivals.recv().await else { return };
-                    total = total.saturating_add(json::from_slice(&answer).unwrap_or(0));
-                }
-            };
-            system.ctx.hub.env.clock().timeout(TIMEOUT, adding).await;
+            let end = system.ctx.hub.env.clock().now().after(TIMEOUT);
+            for _ in 0..expected {
+                let Some(answer) = answers.before(end).await else { break };
+                total = total.saturating_add(json::from_slice(&answer).unwrap_or(0));
+            }
             system.answer(&request, number(total));
         });
     }

@@ -1,6 +1,7 @@
 //! Every restriction in a JWT or an auth callout's response holds.
 
-use nats_server::auth::nkey::Kind;
+use nats_server::auth::nkey::{CurveKeyPair, Kind, PublicKey};
+use nats_server::base::Env;
 use nats_server::wire::s2;
 use nats_testkit::jwt::{Key, claims_of, operator_of};
 use nats_testkit::{Client, Server, eventually, free_port};
@@ -263,6 +264,59 @@ fn a_template_holds_for_the_users_of_a_callout() {
     assert!(!admits("", r#","revocations":{"*":0}"#));
 }
 
+/// Whether a callout response that the user's account has signed admits a client.
+fn admits_by_target_account(program: Option<std::path::PathBuf>, is_sealed: bool) -> bool {
+    let (env, operator) = (Env::os(), Key::new(Kind::Operator));
+    let ([system, asking, target], xkey) =
+        ([Kind::Account; 3].map(Key::new), CurveKeyPair::create(&env));
+    let [auth, sentinel] = [Kind::User; 2].map(|kind| Key::new(kind).public);
+    let callout = json!({
+        "auth_users": [auth], "allowed_accounts": [target.public], "xkey": xkey.public().to_string()
+    });
+    let preload = |key: &Key, more: &str| {
+        let fields = format!(r#""limits":{{"subs":-1,"payload":-1,"conn":-1,"leaf":-1}}{more}"#);
+        format!("{}: {}", key.public, operator.issue("account", &key.public, &fields))
+    };
+    let mut server = Server::stopped(
+        "n1",
+        &format!(
+            "operator: {}\nsystem_account: {}\nresolver: MEMORY\nresolver_preload {{ {}, {}, {} }}
+            authorization {{ timeout: 30 }}",
+            operator.issue("operator", &operator.public, ""),
+            system.public,
+            preload(&system, ""),
+            preload(&asking, &format!(r#","authorization":{callout}"#)),
+            preload(&target, ""),
+        ),
+    );
+    server.program = program;
+    server.run();
+    let mut service = log_in(&server, &asking.issue("user", &auth, FREE)).unwrap();
+    let sid = service.subscribe("$SYS.REQ.USER.AUTH");
+    service.flush();
+    let mut client = Client::open(server.port);
+    client.send(format!("CONNECT {}\r\n", json!({"jwt": asking.issue("user", &sentinel, FREE)})));
+    let message = service.next(sid);
+    let peer = PublicKey::parse(message.headers.split_whitespace().last().unwrap()).unwrap();
+    let request = &claims_of(&xkey.open(&message.body, &peer).unwrap())["nats"];
+    let user = request["user_nkey"].as_str().unwrap();
+    let jwt = target.issue("user", user, FREE);
+    let nats = json!({"type": "authorization_response", "version": 2, "jwt": jwt});
+    let response =
+        target.sign(json!({"sub": user, "aud": request["server_id"]["id"], "nats": nats}));
+    let sealed = is_sealed.then(|| xkey.seal(&env, response.as_bytes(), &peer).unwrap());
+    service.publish(&message.reply, "", "", sealed.unwrap_or(response.into_bytes()));
+    client.ping()
+}
+
+#[test]
+fn only_an_encrypted_response_of_a_callout_may_have_another_signer() {
+    for program in std::iter::once(None).chain(nats_testkit::oracle::binary().map(Some)) {
+        assert!(admits_by_target_account(program.clone(), true), "{program:?}");
+        assert!(!admits_by_target_account(program.clone(), false), "{program:?}");
+    }
+}
+
 #[test]
 fn the_issues_of_a_jwt_take_little_memory() {
     let (account, exporter) = (Key::new(Kind::Account), Key::new(Kind::Account));
@@ -290,12 +344,20 @@ fn large_permissions_count_against_their_account() {
     let (account, key) = (Key::new(Kind::Account), Key::new(Kind::Account));
     let template = format!(r#"{FREE},"pub":{{"allow":["{subject}"]}}"#);
     let server = Server::start(&operator_of(&account, &scope(&key, &template)));
-    let fields = format!(r#""issuer_account":"{}","tags":{}"#, account.public, json!(tags));
-    let jwt = key.issue("user", &Key::new(Kind::User).public, &fields);
-    let mut clients: Vec<_> = (0..20).map_while(|_| log_in(&server, &jwt)).collect();
+    let jwt = |own: usize| {
+        let tags = [&[format!("a:{own}")], &tags[1..]].concat();
+        let fields = format!(r#""issuer_account":"{}","tags":{}"#, account.public, json!(tags));
+        key.issue("user", &Key::new(Kind::User).public, &fields)
+    };
+    let mut clients: Vec<_> = (100..120).map_while(|own| log_in(&server, &jwt(own))).collect();
     assert_eq!(clients.len(), 16);
+    let limit = "maximum size of the permissions in account";
+    let errors = Client::try_connect(server.port, &json!({"jwt": jwt(120)})).err().unwrap();
+    assert!(errors[0].contains(limit), "{errors:?}");
+    eventually("the log names the limit", || server.log().contains(limit).then_some(()));
+    let _equal: Vec<_> = (0..3).map(|_| log_in(&server, &jwt(100)).unwrap()).collect();
     clients.pop();
-    nats_testkit::eventually("a closed connection makes room", || log_in(&server, &jwt));
+    eventually("a closed connection makes room", || log_in(&server, &jwt(120)));
 }
 
 #[test]

@@ -41,6 +41,7 @@ mod stores;
 mod system_answers;
 mod targets;
 mod tiers;
+mod waiting;
 mod websocket;
 mod wide_subscriptions;
 mod write_errors;

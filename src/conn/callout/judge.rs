@@ -58,7 +58,7 @@ impl Callout {
             false => permissions,
         };
         let permissions = permissions.map(|permissions| {
-            Checker::compile(&Arc::new(permissions), &self.checker_ids).map(Arc::new)
+            self.checkers.share(&permissions, || Checker::compile(&permissions, &self.checker_ids))
         });
         let permissions = permissions.transpose().map_err(|e| refused(e.to_string()))?;
         let size = |limit: Option<i64>| limit.and_then(|n| usize::try_from(n).ok());

@@ -15,6 +15,7 @@ pub use judge::Admitted;
 pub(super) use judge::decides;
 
 use crate::auth::authenticator::Refusal;
+use crate::auth::checkers::Checkers;
 use crate::auth::claims::authorization::{Request, Response};
 use crate::auth::claims::sources::{Restriction, Source};
 use crate::auth::claims::user::DATA_IGNORED;
@@ -24,13 +25,11 @@ use crate::auth::permissions::CheckerIds;
 use crate::auth::users::CALLOUT_SUBJECT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::secret::Secret;
-use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, Service, Subscription, service};
+use crate::broker::{Account, Hears, Hub, Replies, Requester, ScopedSubscription};
 use crate::config::operator::AuthCallout;
 use hashbrown::HashMap;
-use std::sync::{Arc, Once, OnceLock, Weak};
+use std::sync::{Arc, Once};
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// The prefix of every JWT, which tells plain responses from encrypted ones.
 const JWT: &[u8] = b"eyJ";
@@ -46,8 +45,10 @@ pub struct Callout {
     /// Encrypts authorization requests.
     curve: CurveKeyPair,
     checker_ids: CheckerIds,
-    /// Inboxes for responses, by account id.
-    inboxes: Mutex<HashMap<u32, Arc<Inbox>>>,
+    checkers: Checkers,
+    requester: Arc<Requester>,
+    /// The prefix of the reply subjects in each account, and their subscription, by the account's id.
+    inboxes: Mutex<HashMap<u32, Arc<(String, ScopedSubscription)>>>,
     /// Logs the first user with a `data` limit.
     data_warning: Once,
 }
@@ -99,17 +100,26 @@ impl Callout {
             key,
             curve,
             checker_ids: checker_ids.clone(),
+            checkers: Checkers::default(),
+            requester: Requester::new(hub, Hears::Account),
             inboxes: Mutex::new(Rank::Leaf, HashMap::new()),
             data_warning: Once::new(),
         }
     }
 
-    fn inbox(&self, account: &Arc<Account>) -> Arc<Inbox> {
+    /// Expects a response on a new reply subject in `account`.
+    fn expect(&self, account: &Arc<Account>) -> Replies {
         let known = self.inboxes.lock().get(&account.id).cloned();
-        known.unwrap_or_else(|| {
-            let new = Inbox::new(&self.hub, account);
-            self.inboxes.lock().entry(account.id).or_insert(new).clone()
-        })
+        let inbox = known.unwrap_or_else(|| {
+            let prefix = format!("$SYS._INBOX.{}.", self.hub.rng().letters(8));
+            let subscription = self.requester.listen(account, &format!("{prefix}*"));
+            let new = Arc::new((prefix, subscription));
+            // A clone, since a subscription must not end under this lock.
+            let first = self.inboxes.lock().entry(account.id).or_insert(new.clone()).clone();
+            drop(new);
+            first
+        });
+        self.requester.expect(format!("{}{}", inbox.0, self.hub.rng().letters(12)))
     }
 
     /// Sends an authorization request and validates the response. `fill` builds the request from a
@@ -137,8 +147,14 @@ impl Callout {
             Some(sealed) => (format!("NATS/1.0\r\nNats-Server-Xkey: {own}\r\n\r\n"), sealed),
             None => (String::new(), question.into_bytes()),
         };
-        let inbox = self.inbox(account);
-        let answer = inbox.request(&self.hub, account, &headers, &payload, patience).await;
+        // Nothing else holds strangers' requests back from a slow route or gateway.
+        let answer = if account.is_congested() {
+            None
+        } else {
+            let mut replies = self.expect(account);
+            replies.ask(account, CALLOUT_SUBJECT.as_bytes(), headers.as_bytes(), &payload);
+            replies.next(patience).await
+        };
         let Some(answer) = answer else {
             let name = &account.name;
             self.hub.log.debug(format_args!(
@@ -146,7 +162,7 @@ impl Callout {
             ));
             return Err(Refusal::Unknown { detail: "no answer to the auth callout" });
         };
-        self.open(&answer, &user, peer.as_ref(), asking, signs)
+        self.open(&answer.payload, &user, peer.as_ref(), asking, signs)
     }
 
     /// Decrypts and validates a response, whose subject must be the nkey `user`.
@@ -190,7 +206,10 @@ impl Callout {
             let error = &response.body.error;
             return Err(refused(format!("auth callout service returned an error: {error}")));
         }
-        signs(&response).map_err(refused)?;
+        // In operator mode the service's xkey proves who answered, so it needs no key of its own account.
+        if opened.is_none() || self.configured.is_some() {
+            signs(&response).map_err(refused)?;
+        }
         let claims: Claims<User> =
             claims::decode(&response.body.jwt).map_err(|e| refused(e.to_string()))?;
         if asking.needs_proxy && !asking.source.proxied {
@@ -233,88 +252,6 @@ impl Callout {
         };
         // The request timed out.
         String::new()
-    }
-}
-
-/// Receives authorization responses in one account.
-#[derive(Debug)]
-struct Inbox {
-    endpoint: OnceLock<Arc<Endpoint>>,
-    /// The prefix of reply subjects.
-    prefix: String,
-    waiting: Mutex<Waiting>,
-}
-
-/// Pending requests by reply subject.
-type Waiting = HashMap<Box<[u8]>, oneshot::Sender<Vec<u8>>>;
-
-impl Inbox {
-    fn new(hub: &Arc<Hub>, account: &Arc<Account>) -> Arc<Self> {
-        let inbox = Arc::new(Self {
-            endpoint: OnceLock::new(),
-            prefix: format!("$SYS._INBOX.{}.", hub.rng().letters(8)),
-            waiting: Mutex::new(Rank::Leaf, HashMap::new()),
-        });
-        let service: Weak<dyn Service> = Arc::<Self>::downgrade(&inbox) as _;
-        let endpoint = inbox.endpoint.get_or_init(|| service::endpoint(hub, service));
-        let answers = format!("{}*", inbox.prefix);
-        let sub = Subscription::new(Arc::downgrade(endpoint), answers.as_bytes(), b"", b"1");
-        let sub = Arc::new(sub);
-        // Cannot fail: the endpoint is new and the subject is valid.
-        let _ = endpoint.add_sub(hub.seed, &sub);
-        let _ = account.sublist.insert(sub);
-        inbox
-    }
-
-    /// Publishes a request and waits for its response.
-    async fn request(
-        &self,
-        hub: &Arc<Hub>,
-        account: &Arc<Account>,
-        headers: &str,
-        payload: &[u8],
-        patience: Duration,
-    ) -> Option<Vec<u8>> {
-        // Nothing else holds strangers' requests back from a slow route or gateway.
-        if account.is_congested() {
-            return None;
-        }
-        let reply = format!("{}{}", self.prefix, hub.rng().letters(12));
-        let (answer, answered) = oneshot::channel();
-        self.waiting.lock().insert(reply.as_bytes().into(), answer);
-        let _waiting = Outstanding(self, &reply);
-        let subject = CALLOUT_SUBJECT.as_bytes();
-        service::publish(hub, self.endpoint.get()?, |posts| {
-            posts.post_unmapped(&Post {
-                account,
-                to: subject,
-                subject,
-                reply: reply.as_bytes(),
-                headers: headers.as_bytes(),
-                payload,
-            });
-        });
-        hub.env.clock().timeout(patience, answered).await?.ok()
-    }
-}
-
-/// Forgets a reply subject when its request ends, also if the connection closes first.
-struct Outstanding<'a>(&'a Inbox, &'a str);
-
-impl Drop for Outstanding<'_> {
-    fn drop(&mut self) {
-        self.0.waiting.lock().remove(self.1.as_bytes());
-    }
-}
-
-impl Service for Inbox {
-    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, _: &mut Posts) {
-        for arrival in arrivals {
-            if let Some(waiting) = self.waiting.lock().remove(arrival.subject) {
-                // The client may have left.
-                let _ = waiting.send(arrival.payload.to_vec());
-            }
-        }
     }
 }
 

@@ -272,11 +272,14 @@ impl Session {
             Decision::Refused(refusal) => Err(refusal),
             Decision::Hash(pending) => {
                 let computing = Box::pin(async {
-                    let computed = ctx.check(Check::Password, move || pending.verify()).await;
-                    Ok(computed
-                        .unwrap_or(Err(Refusal::Unknown { detail: "password check failed" })))
+                    let (account, user) = pending.owner();
+                    Ok(ctx
+                        .check(Check::Password, &[&account, &user], move || pending.verify())
+                        .await)
                 });
-                until_closed(&self.who.endpoint, computing).await?
+                let computed = until_closed(&self.who.endpoint, computing).await?;
+                let computed = computed.map_err(|busy| self.violation(&busy.into(), options))?;
+                computed.unwrap_or(Err(Refusal::Unknown { detail: "password check failed" }))
             }
         };
         let decided = match ctx.callout.get() {
@@ -496,19 +499,26 @@ impl Session {
         self.who.account.sublist.remove_batch(&subs);
     }
 
-    /// Refuses the client. The error that it gets does not reveal what was wrong.
+    /// Refuses the client. The error that it gets does not reveal what was wrong with its credentials.
     pub(super) fn violation(&self, refusal: &Refusal, options: &Connect) -> CloseReason {
         let client = &self.who.client;
         match refusal {
+            Refusal::Busy => {
+                client.log_debug(&refusal.detail());
+                client.send_refusal(refusal);
+                return closes(refusal);
+            }
             Refusal::Unknown { .. } => {}
-            Refusal::Place { .. } | Refusal::Rate(_) => client.log_error(&refusal.detail()),
+            Refusal::Place { .. } | Refusal::Rate(_) | Refusal::Limit(_) => {
+                client.log_error(&refusal.detail())
+            }
             _ => client.log_debug(&refusal.detail()),
         }
         match claimed_user(options) {
             Some(user) => client.log_error(&format!("authentication error - {user}")),
             None => client.log_error("authentication error"),
         }
-        client.send_refusal();
+        client.send_refusal(refusal);
         let reason = closes(refusal);
         if let Some(observer) = client.ctx.observer() {
             observer.refused(client, reason);
@@ -524,7 +534,9 @@ pub(super) fn closes(refusal: &Refusal) -> CloseReason {
         | Refusal::Unknown { .. }
         | Refusal::Claims { .. }
         | Refusal::Rate(_)
+        | Refusal::Limit(_)
         | Refusal::Place { .. } => CloseReason::AuthenticationViolation,
+        Refusal::Busy => CloseReason::AuthenticationTimeout,
         Refusal::ProxyNotTrusted => CloseReason::ProxyNotTrusted,
         Refusal::ProxyRequired => CloseReason::ProxyRequired,
     }

@@ -29,9 +29,12 @@ impl Session {
             nonce: self.nonce.to_string(),
             certificates: client.peer_certs(),
         };
-        let deciding =
-            Box::pin(async { Ok(ctx.check(Check::Hook, move || hook.check(&login)).await) });
-        let admission = until_closed(&client.endpoint, deciding).await?.flatten();
+        let owner = ["clients", options.user.as_str()];
+        let deciding = Box::pin(async {
+            Ok(ctx.check(Check::Hook, &owner, move || hook.check(&login)).await)
+        });
+        let admission = until_closed(&client.endpoint, deciding).await?;
+        let admission = admission.map_err(|busy| self.violation(&busy.into(), options))?.flatten();
         let exists = |name: &String| ctx.accounts.get(name).is_some();
         let identity = match admission {
             None => Err(Refusal::Credentials { detail: "Refused by the authentication hook" }),

@@ -127,8 +127,8 @@ impl LeafLogin {
                     ("Account Authentication Expired", CloseReason::AuthenticationExpired)
                 }
                 Standing::Revoked => ("User Authentication Revoked", CloseReason::Revocation),
-                Standing::Refused(detail) => {
-                    return Err(session.violation(&Refusal::Claims { detail }, &self.options));
+                Standing::Refused(refusal) => {
+                    return Err(session.violation(&refusal, &self.options));
                 }
                 Standing::SignerChanged => {
                     ("Authorization Violation", CloseReason::AuthenticationViolation)

@@ -1,7 +1,7 @@
 //! Clients that connect with a JWT.
 
 use super::session::Session;
-use crate::auth::authenticator::{Attempt, Identity, Refusal, UserLimits, Who};
+use crate::auth::authenticator::{Attempt, Identity, UserLimits, Who};
 use crate::broker::CloseReason;
 use crate::broker::endpoint::flag;
 use crate::conn::input::until_closed;
@@ -68,9 +68,9 @@ impl Session {
                 ("Account Authentication Expired", CloseReason::AuthenticationExpired)
             }
             Standing::Revoked => ("User Authentication Revoked", CloseReason::Revocation),
-            Standing::Refused(detail) => {
+            Standing::Refused(refusal) => {
                 let options = self.options.clone().unwrap_or_default();
-                let reason = self.violation(&Refusal::Claims { detail }, &options);
+                let reason = self.violation(&refusal, &options);
                 return client.close(reason);
             }
             // As upstream, send no error, so that the client reconnects with its new permissions.

@@ -1,7 +1,7 @@
 //! The MQTT-specific parts of [`Client`].
 
 use super::Client;
-use crate::auth::authenticator::Who;
+use crate::auth::authenticator::{Refusal, Who};
 use crate::auth::permissions::Checker;
 use crate::auth::users::ConnectionType;
 use crate::base::Mono;
@@ -128,19 +128,23 @@ impl Client {
         if until <= now { self.close(CloseReason::ReadError) } else { self.await_mqtt(until) }
     }
 
-    /// Sends an authorization error in the client's protocol.
-    pub(super) fn send_refusal(&self) {
+    /// Refuses a login in the client's protocol.
+    pub(super) fn send_refusal(&self, refusal: &Refusal) {
         if !self.speaks_mqtt() {
-            return self.send_err("Authorization Violation");
+            return match refusal {
+                Refusal::Busy | Refusal::Limit(_) => self.send_err(&refusal.to_string()),
+                _ => self.send_err("Authorization Violation"),
+            };
         }
         // The reader tells a client of MQTT 5 why its connection ends.
         if self.ctl().mqtt.as_ref().is_some_and(|mqtt| mqtt.version == Version::V5) {
             return;
         }
+        let code = if *refusal == Refusal::Busy { code::UNAVAILABLE } else { code::NOT_AUTHORIZED };
         if self.traced() {
-            self.trace_out("CONNACK", format!("sp=false rc={}", code::NOT_AUTHORIZED).as_bytes());
+            self.trace_out("CONNACK", format!("sp=false rc={code}").as_bytes());
         }
-        self.endpoint.out.send_bytes(&self.endpoint, &connack(code::NOT_AUTHORIZED, false));
+        self.endpoint.out.send_bytes(&self.endpoint, &connack(code, false));
     }
 
     /// Whether permissions allow a subscription. Internal MQTT deliver subjects need no `allow`

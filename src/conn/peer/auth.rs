@@ -71,7 +71,8 @@ impl Connection {
         kind: Check,
         check: impl FnOnce() -> bool + Send + 'static,
     ) -> bool {
-        let checking = Box::pin(async { Ok(self.ctx.check(kind, check).await) });
+        let checking =
+            Box::pin(async { Ok(self.ctx.check(kind, &[], check).await.ok().flatten()) });
         until_closed(&self.endpoint, checking).await == Ok(Some(true))
     }
 

@@ -31,15 +31,15 @@ impl Assets {
     pub async fn respond_for_leader(&self, asked: &StreamAssignment) {
         let (account_name, name, env) = (asked.account(), &asked.config.name, &self.ctx.hub.env);
         let Some(account) = self.account(account_name) else { return };
-        let inbox = self.node.inbox("R").into_bytes();
-        let mut replies = self.node.subscribe_replies(&inbox);
+        let mut replies = self.node.subscribe_replies(self.node.inbox("R"));
         for _ in 0..POLLS {
             if self
                 .node
                 .stream(account_name, name)
                 .is_some_and(|stream| stream.config == asked.config)
             {
-                self.node.send(format!("$JSC.SI.{account_name}.{name}").as_bytes(), &inbox, b"");
+                let subject = format!("$JSC.SI.{account_name}.{name}");
+                self.node.send(subject.as_bytes(), replies.subject(), b"");
             }
             env.clock().sleep(POLL).await;
             let mut infos = replies.arrived().flat_map(|it| json::parse(&it.payload));

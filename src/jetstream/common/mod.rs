@@ -19,7 +19,6 @@
 //! | [`reservations`] | bytes that streams have reserved |
 //! | [`response`] | API responses |
 //! | [`subjects`] | names that the servers of a cluster share |
-//! | [`subscription`] | subscriptions of transfers |
 //! | [`usage`] | bytes that streams use |
 
 pub mod account;
@@ -40,5 +39,4 @@ pub mod requester;
 pub mod reservations;
 pub mod response;
 pub mod subjects;
-pub mod subscription;
 pub mod usage;

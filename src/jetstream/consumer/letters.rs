@@ -6,8 +6,7 @@ use super::{Consumer, State};
 use crate::base::disk::DiskUse;
 use crate::base::json;
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
-use crate::jetstream::common::subscription::ScopedSubscription;
+use crate::broker::{Arrival, Endpoint, Post, Posts, ScopedSubscription, Service, service};
 use crate::model::Time;
 use crate::store::stream::StoredMessage;
 use crate::wire::headers;
@@ -16,7 +15,7 @@ use std::sync::{Arc, Weak};
 
 /// A message's headers with these prefixes get the first one in its letter. The target would obey
 /// those of NATS, and the others could pass for the letter's own.
-const PREFIXES: [&[u8]; 2] = [b"Dlq-", b"Nats-"];
+pub(super) const PREFIXES: [&[u8]; 2] = [b"Dlq-", b"Nats-"];
 
 /// No stream takes a message with more than 65,535 bytes of headers. The rest is for the last ones.
 const HEADERS_MAX: usize = 65_535 - 128;

@@ -2,11 +2,10 @@
 //! servers.
 
 use super::read_index::Rounds;
-use super::requests::Inboxes;
 use super::{Group, Groups, SharedLogs};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
-use crate::broker::{Account, Endpoint, Post, Posts, Subscription, service};
+use crate::broker::{Account, Endpoint, Hears, Post, Posts, Requester, Subscription, service};
 use crate::jetstream::common::account::AccountContext;
 use crate::jetstream::context::Context;
 use crate::jetstream::events;
@@ -17,7 +16,7 @@ use crate::jetstream::plan::peers::{Peer, Peers};
 use crate::model::Time;
 use crate::raft::wire::PeerId;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 /// Asks all servers to publish their statistics.
 pub const ASK_STATSZ: &[u8] = b"$SYS.REQ.SERVER.PING.STATSZ";
@@ -35,12 +34,11 @@ pub struct Node {
     pub(in crate::jetstream) meta: Mutex<MetaState>,
     pub(super) meta_group: OnceLock<Arc<Group>>,
     pub(super) shared_logs: OnceLock<Arc<SharedLogs>>,
-    pub(super) inboxes: Inboxes,
+    pub(super) requester: Arc<Requester>,
     pub(super) read_rounds: Rounds,
     /// What this server does as the leader of migrating groups, by their names.
     pub(in crate::jetstream) migrations: Mutex<SortedMap<String, migration::Status>>,
     peers: Mutex<Arc<Peers>>,
-    endpoint: Arc<Endpoint>,
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Accounts that carry the traffic of their own groups, by name.
     own_traffic: Mutex<SortedMap<String, Arc<Account>>>,
@@ -51,18 +49,17 @@ pub struct Node {
 impl Node {
     /// A node that knows only itself, as `own`.
     pub fn new(ctx: &Arc<Context>, own: Peer) -> Arc<Self> {
-        Arc::new_cyclic(|me: &Weak<Self>| Self {
+        Arc::new(Self {
             ctx: ctx.clone(),
             id: ctx.peer_id(),
             groups: Groups::default(),
             meta: Mutex::new(Rank::Cluster, MetaState::default()),
             meta_group: OnceLock::new(),
             shared_logs: OnceLock::new(),
-            inboxes: Inboxes::default(),
+            requester: Requester::new(&ctx.hub, Hears::Servers),
             read_rounds: Rounds::default(),
             migrations: Mutex::new(Rank::Leaf, SortedMap::new()),
             peers: Mutex::new(Rank::Leaf, Arc::new(Peers::new(own))),
-            endpoint: service::endpoint(&ctx.hub, me.clone()),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
             own_traffic: Mutex::new(Rank::Leaf, SortedMap::new()),
             statsz_is_stale: AtomicBool::new(false),
@@ -86,35 +83,25 @@ impl Node {
 
     /// The broker endpoint that publishes the cluster's messages.
     pub fn endpoint(&self) -> &Arc<Endpoint> {
-        &self.endpoint
+        self.requester.endpoint()
     }
 
-    /// Subscribes a service in the system account, until [`Node::unsubscribe_all`] at the latest.
-    pub fn subscribe(
-        &self,
-        service: &Arc<Endpoint>,
-        subject: &[u8],
-        sid: &[u8],
-    ) -> Option<Arc<Subscription>> {
-        let system = self.ctx.system.as_ref()?;
+    /// Subscribes a service in the system account, until [`Node::unsubscribe_all`].
+    pub fn subscribe(&self, service: &Arc<Endpoint>, subject: &[u8], sid: &[u8]) {
         let sub = Arc::new(Subscription::new(Arc::downgrade(service), subject, b"", sid));
-        system.sublist.insert(sub.clone()).ok()?;
-        self.subs.lock().push(sub.clone());
-        Some(sub)
-    }
-
-    pub(super) fn unsubscribe(&self, sub: &Arc<Subscription>) {
-        self.subs.lock().retain(|other| !Arc::ptr_eq(other, sub));
-        if let Some(system) = &self.ctx.system {
-            system.sublist.remove(sub);
+        if self.ctx.system.as_ref().is_some_and(|system| system.sublist.insert(sub.clone()).is_ok())
+        {
+            self.subs.lock().push(sub);
         }
-        sub.close();
     }
 
     /// Ends all subscriptions, so that this server answers no more requests.
     pub fn unsubscribe_all(&self) {
-        let subs = self.subs.lock().clone();
-        subs.iter().for_each(|sub| self.unsubscribe(sub));
+        let subs = std::mem::take(&mut *self.subs.lock());
+        for sub in subs {
+            self.ctx.system.iter().for_each(|system| _ = system.sublist.remove(&sub));
+            sub.close();
+        }
     }
 
     /// Whether any account carries the traffic of its own groups.

@@ -76,6 +76,8 @@ fn disconnects(close: CloseReason, redirects: bool) -> Reason {
         // After any other read error, the client reads nothing either.
         ReadError => Reason::KEEP_ALIVE_TIMEOUT,
         MaxPayloadExceeded => Reason::TOO_LARGE,
+        // A client that has sent its CONNECT has waited in vain for the check of its login.
+        AuthenticationTimeout => Reason::BUSY,
         Kicked => Reason::ADMINISTRATIVE,
         AuthenticationExpired => Reason::MAXIMUM_CONNECT_TIME,
         AuthenticationViolation | Revocation | MissingAccount | ProxyRequired | ProxyNotTrusted => {

@@ -23,7 +23,7 @@ const CACHE_LIMIT: usize = 1000;
 const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
 
 /// Why a JWT cannot be read from the directory or written to it.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// The account has no file.
     #[error("open {0}: no such file or directory")]
@@ -255,15 +255,17 @@ impl Directory {
             }
             false => ("remove", env.fs().remove_file(&path)),
         };
-        match done {
-            Ok(()) => {
-                index.items.remove(name);
-                index.deleted.insert(name.to_owned());
-                Ok(true)
-            }
-            Err(e) if e.kind() == ErrorKind::NotFound => Ok(false),
-            Err(e) => Err(disk(operation, &path)(e)),
+        let existed = match done {
+            Ok(()) => true,
+            Err(e) if e.kind() == ErrorKind::NotFound => false,
+            Err(e) => return Err(disk(operation, &path)(e)),
+        };
+        // A cache may have evicted the JWT, or be about to get it.
+        if existed || !self.options.full {
+            index.items.remove(name);
+            index.deleted.insert(name.to_owned());
         }
+        Ok(existed)
     }
 
     /// Whether an account's JWT is gone by [`Directory::delete`], rather than evicted or expired.

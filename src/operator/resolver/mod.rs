@@ -5,6 +5,7 @@ mod web;
 
 use crate::auth::claims::{self, Account};
 use crate::base::Env;
+use crate::base::lane::Busy;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedSet;
 use crate::config::operator::{OperatorOptions, Resolver as Wanted};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use web::Web;
 
 /// Why an account's JWT could not be fetched.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum FetchError {
     /// No resolver is configured.
     #[error("account resolver missing")]
@@ -49,6 +50,12 @@ pub enum FetchError {
         name: String,
         problem: claims::ClaimsError,
     },
+}
+
+impl From<Busy> for FetchError {
+    fn from(_: Busy) -> Self {
+        Self::Busy
+    }
 }
 
 /// A source of account JWTs.

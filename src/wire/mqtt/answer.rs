@@ -10,6 +10,7 @@ pub mod code {
     pub const ACCEPTED: u8 = 0;
     pub const VERSION: u8 = 1;
     pub const CLIENT_ID: u8 = 2;
+    pub const UNAVAILABLE: u8 = 3;
     pub const CREDENTIALS: u8 = 4;
     pub const NOT_AUTHORIZED: u8 = 5;
     /// The will has QoS 2, which the server rejects. An upstream extension to MQTT 3.1.1.

@@ -68,9 +68,11 @@ impl Listing {
         subject: String,
     ) -> (Vec<Box<RawValue>>, Missing) {
         let (Self { mut awaited, mut missing }, mut found) = (self, SortedMap::new());
-        let (node, inbox) = (&cluster.node, cluster.node.inbox("R").into_bytes());
-        let mut replies = (!awaited.is_empty()).then(|| node.subscribe_replies(&inbox));
-        let ask = |name: &String| node.send(format!("{subject}.{name}").as_bytes(), &inbox, b"");
+        let (node, inbox) = (&cluster.node, cluster.node.inbox("R"));
+        let mut replies = (!awaited.is_empty()).then(|| node.subscribe_replies(inbox.clone()));
+        let ask = |name: &String| {
+            node.send(format!("{subject}.{name}").as_bytes(), inbox.as_bytes(), b"")
+        };
         awaited.iter().for_each(ask);
         let (mut repeats, mut silence) = (0, Duration::ZERO);
         while let Some(replies) = &mut replies

@@ -244,10 +244,10 @@ impl Replica {
         mut take: impl FnMut(&[&[u8]]) -> Progress,
     ) -> Result<(), Failure> {
         let node = self.node.upgrade().ok_or("JetStream has stopped")?;
-        let (inbox, clock) = (node.inbox("R").into_bytes(), node.ctx.hub.env.clock());
-        let mut received = node.subscribe_replies(&inbox);
+        let (inbox, clock) = (node.inbox("R"), node.ctx.hub.env.clock());
+        let mut received = node.subscribe_replies(inbox);
         let asked = leadership(group);
-        node.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
+        node.send(self.assignment().sync.as_bytes(), received.subject(), &json::compact(request));
         let mut deadline = clock.now().after(FIRST);
         while self.lifecycle.has(group) {
             let Some(first) = received.next(POLL).await else {

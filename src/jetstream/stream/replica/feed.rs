@@ -171,7 +171,7 @@ impl Replica {
     ) -> Result<(), String> {
         let Some(node) = self.node.upgrade() else { return Ok(()) };
         let (inbox, clock) = (node.inbox("ACK"), stream.ctx.hub.env.clock());
-        let mut acks = node.subscribe_replies(format!("{inbox}.*").as_bytes());
+        let mut acks = node.subscribe_replies(format!("{inbox}.*"));
         let mut window = Window::new(&node, !request.batch_acks);
         let (mut next, last, mut heard_at) =
             (request.first_seq.max(1), request.last_seq, clock.now());

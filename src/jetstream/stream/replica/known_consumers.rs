@@ -90,7 +90,7 @@ impl Replica {
     pub async fn announce(&self, mut announcement: Announcement) {
         let Some(node) = self.node() else { return };
         let (subject, inbox) = (self.info_subject(), node.inbox("R"));
-        let mut answers = node.subscribe_replies(inbox.as_bytes());
+        let mut answers = node.subscribe_replies(inbox.clone());
         let mut waited = Duration::ZERO;
         while waited < ANSWER_TIMEOUT {
             let wait = (waited / 4).clamp(REPEAT, HEARTBEAT);

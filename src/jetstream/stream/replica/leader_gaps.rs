@@ -98,7 +98,7 @@ impl Replica {
         let (node, asked) = (self.node()?, leadership(group));
         let (leader, clock) = (node.peers().name(asked.0?)?, node.ctx.hub.env.clock());
         let (inbox, began) = (node.inbox("R"), clock.now());
-        let (mut answers, mut asks_at) = (node.subscribe_replies(inbox.as_bytes()), began);
+        let (mut answers, mut asks_at) = (node.subscribe_replies(inbox.clone()), began);
         while self.lifecycle.has(group)
             && leadership(group) == asked
             && clock.now().since(began) < ANSWER_TIMEOUT

@@ -1,17 +1,17 @@
-//! Subscriptions of transfers and dead letters.
+//! Subscriptions that a part of the server holds for a while.
 
-use crate::broker::{Account, Endpoint, Subscription};
+use super::{Account, Endpoint, Subscription};
 use std::sync::Arc;
 
 /// An internal subscription that is removed on drop.
 #[derive(Debug)]
-pub struct ScopedSubscription {
+pub(crate) struct ScopedSubscription {
     account: Arc<Account>,
     sub: Arc<Subscription>,
 }
 
 impl ScopedSubscription {
-    pub fn new(account: &Arc<Account>, endpoint: &Arc<Endpoint>, subject: &str) -> Self {
+    pub(crate) fn new(account: &Arc<Account>, endpoint: &Arc<Endpoint>, subject: &str) -> Self {
         let sub = Subscription::new(Arc::downgrade(endpoint), subject.as_bytes(), b"", b"1");
         let sub = Arc::new(sub);
         // Cannot fail: stream names and ids are valid subject tokens.
