@@ -147,7 +147,7 @@ impl Server {
 }
 
 /// API subjects (after `$JS.API.`) that reach the whole cluster: all except message requests.
-const CLUSTER_API: [&str; 16] = [
+const CLUSTER_API: [&str; 17] = [
     "INFO",
     "STREAM.>",
     "CONSUMER.CREATE.>",
@@ -157,6 +157,7 @@ const CLUSTER_API: [&str; 16] = [
     "CONSUMER.PAUSE.>",
     "CONSUMER.RESET.>",
     "CONSUMER.UNPIN.>",
+    "CONSUMER.REPLAY.>",
     "CONSUMER.NAMES.>",
     "CONSUMER.LIST.>",
     "CONSUMER.LEADER.>",

@@ -5,6 +5,7 @@ mod keys;
 mod letters;
 mod order;
 mod rates;
+mod replay;
 mod scene;
 mod upstream;
 

@@ -22,6 +22,7 @@ mod overdue;
 mod pacer;
 mod peers;
 mod quorum;
+mod replay;
 mod restore;
 mod routes;
 mod snapshot;

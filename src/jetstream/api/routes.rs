@@ -2,12 +2,12 @@
 
 use super::{
     CREATE, Call, MSG_GET, account, consumers, leaders, linearizable, lists, messages, peers,
-    restore, snapshot, streams,
+    replay, restore, snapshot, streams,
 };
 use crate::jetstream::common::lines::Topic;
 use crate::jetstream::common::response::{Answer, RESET};
 use crate::wire::subject;
-use Place::{Consumer, Meta, MetaOrOrigin, Stream};
+use Place::{Consumer, Letters, Meta, MetaOrOrigin, Stream};
 
 /// Answers a request, on a single server and in a cluster.
 type Handler = fn(&Call<'_>) -> Answer;
@@ -23,6 +23,8 @@ pub enum Place {
     Stream(usize),
     /// The leader of the consumer that this token and the next one name.
     Consumer(usize),
+    /// The leader of the stream that stores the consumer's dead letters.
+    Letters,
 }
 
 /// How the requests to a subject are handled.
@@ -77,6 +79,7 @@ const ROUTES: &[Route] = &[
     route(b"CONSUMER.PAUSE.*.*", "consumer_pause", consumers::pause, Meta),
     route(b"CONSUMER.RESET.*.*", RESET, consumers::reset, Consumer(2)),
     route(b"CONSUMER.UNPIN.*.*", "consumer_unpin", consumers::unpin, Consumer(2)),
+    route(b"CONSUMER.REPLAY.*.*", replay::REPLAY, replay::replay, Letters),
     route(b"CONSUMER.NAMES.*", "consumer_names", lists::consumer_names, Meta),
     route(b"CONSUMER.LIST.*", "consumer_list", lists::consumer_list, Meta),
     clustered(
@@ -117,13 +120,14 @@ impl Route {
 
 /// What a request is about: the stream that its route's first wildcard stands for. Each request
 /// about the whole account has a line of its own. So has a stream's list of consumers, which may wait
-/// seconds for other servers.
+/// seconds for other servers. All replays share one, so that they leave workers for other requests.
 pub fn topic(subject: &[u8]) -> Topic {
     let route = Route::of(subject);
     let pattern = route.map_or(&b""[..], |route| route.subject);
     let mut tokens = subject::tokens(pattern).zip(subject::tokens(subject));
     let line = match tokens.find(|(token, _)| *token == b"*") {
         _ if route.is_some_and(|route| route.kind == "consumer_list") => subject,
+        _ if route.is_some_and(|route| route.kind == replay::REPLAY) => pattern,
         Some((_, stream)) => stream,
         None => pattern,
     };

@@ -1,12 +1,12 @@
 //! The errors of the API: codes and texts are upstream's (`server/errors.json`).
 
 use crate::base::limits::ERROR_DESCRIPTION_MAX;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt::Display;
 
 /// The `error` field of an API response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{description} ({err_code})")]
 pub struct ApiError {
     /// An HTTP-style status code.
@@ -15,6 +15,13 @@ pub struct ApiError {
     pub err_code: u16,
     /// The human-readable message.
     pub description: Cow<'static, str>,
+}
+
+impl ApiError {
+    /// The same codes with another description.
+    pub(crate) fn saying(self, description: impl Display) -> Self {
+        Self { description: cut(description.to_string()), ..self }
+    }
 }
 
 /// Descriptions quote requests and archives, and JSON takes up to six bytes for each of theirs. A

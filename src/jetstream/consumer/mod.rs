@@ -12,6 +12,7 @@
 //! | `outlet.rs` | sending messages and statuses to clients |
 //! | `arrivals.rs` | pull requests, acknowledgements, answers to flow control |
 //! | `letters.rs` | dead letters as messages, and the answers to them |
+//! | `revived.rs` | the headers of a letter's message, for a replay |
 //! | `timers.rs` | timers, and interest in the deliver subject |
 //! | `keep.rs` | its state on disk |
 //! | `info.rs` | the answer to `CONSUMER.INFO` |
@@ -36,6 +37,7 @@ mod of_stream;
 mod outlet;
 mod replica;
 mod reset;
+mod revived;
 mod timers;
 mod turn;
 
@@ -47,6 +49,7 @@ pub use info::{ConsumerExtInfo, ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub(in crate::jetstream) use keep::is_folder_of_another;
 pub use of_stream::StreamExt;
 pub use replica::Replica;
+pub(in crate::jetstream) use {self::core::LETTER_PREFIX, revived::revived_headers};
 
 use crate::base::Mono;
 use crate::base::disk::DiskUse;

@@ -12,6 +12,7 @@ use super::ClusterApi;
 use super::responder::is_info;
 use crate::base::sorted::SortedMap;
 use crate::base::{Mono, json};
+use crate::jetstream::api::replay::letters_stream;
 use crate::jetstream::api::{AGAIN, Call, Outcome, Place, Role, Route, respond, resume};
 use crate::jetstream::common::request::{Lane, Request};
 use crate::jetstream::consumer::StreamExt;
@@ -196,6 +197,9 @@ impl ClusterApi {
             Place::Consumer(at) => {
                 stream(at).and_then(|it| it.consumer(&call.name(at + 1)).ok()?.replica()?.group())
             }
+            Place::Letters => {
+                letters_stream(call).ok().and_then(|it| call.account.stream(&it.name).ok()?.group())
+            }
         };
         // The meta leader answers "not found".
         own.or_else(|| meta().filter(|_| lane == Lane::Info))
@@ -218,7 +222,7 @@ impl ClusterApi {
             Place::Consumer(at) => {
                 node.consumer(account, &call.name(at), &call.name(at + 1)).map(|it| it.created)
             }
-            Place::Meta | Place::MetaOrOrigin => None,
+            Place::Meta | Place::MetaOrOrigin | Place::Letters => None,
         };
         created.is_some_and(|at| {
             Duration::from_nanos(self.ctx.now_ns().abs_diff(at.unix_ns())) < KEPT_FOR

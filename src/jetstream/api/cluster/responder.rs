@@ -2,6 +2,7 @@
 
 use super::ClusterApi;
 use crate::jetstream::api::consumers::CreateConsumerRequest;
+use crate::jetstream::api::replay::letters_stream;
 use crate::jetstream::api::{Call, Outcome, PREFIX, Place, Role, topic};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
@@ -42,6 +43,12 @@ impl ClusterApi {
                 self.check_consumer_responder(call, &call.name(at), &call.name(at + 1))?;
                 Ok(Role::Leader)
             }
+            Place::Letters => match letters_stream(call) {
+                Ok(stream) => {
+                    self.check_stream_responder(call, &stream.name).map(|()| Role::Leader)
+                }
+                Err(_) => self.meta_role(),
+            },
         }
     }
 
@@ -55,7 +62,7 @@ impl ClusterApi {
         let is_claimed = match place {
             Place::MetaOrOrigin if self.origin(call).is_some() => true,
             Place::Meta | Place::MetaOrOrigin => call.role == Role::MetaLeader,
-            Place::Stream(_) | Place::Consumer(_) => true,
+            Place::Stream(_) | Place::Consumer(_) | Place::Letters => true,
         };
         self.stream_created(call).filter(|_| is_claimed)
     }
