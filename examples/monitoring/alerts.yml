@@ -126,6 +126,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of max_memory_store"
           description: Raise the limit, or limit the largest streams in memory.
+      - alert: NatsAccountOverheadNearLimit
+        expr: >
+          sum without (kind) (nats_jetstream_account_overhead_bytes)
+          / (nats_jetstream_account_overhead_limit_bytes > 0) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The account {{ $labels.account }} uses {{ $value | humanizePercentage }} of its overhead on {{ $labels.instance }}"
+          description: At the limit its requests are refused. The label kind tells what takes the memory.
       # A stream that discards old messages is meant to be at its limit.
       - alert: NatsStreamNearLimit
         expr: >
@@ -281,8 +290,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} is at its limit of {{ $value }} messages that wait for their keys"
-          description: Terminate the oldest unacknowledged message, or raise max_ack_pending.
+          summary: "The consumer {{ $labels.stream }} > {{ $labels.consumer }} has {{ $value }} messages that wait for their keys"
+          description: Terminate the oldest unacknowledged message, or set max_deliver.
       - alert: NatsStreamRateLimited
         expr: >
           sum by (job, account, stream) (

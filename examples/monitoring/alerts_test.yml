@@ -114,6 +114,19 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="NatsMemoryNearLimit",instance="bad"}', value: 1 }
+  - name: the overhead of all kinds together
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_account_overhead_bytes{account="bad",kind="a"}', values: 50x30 }
+      - { series: 'nats_jetstream_account_overhead_bytes{account="bad",kind="b"}', values: 35x30 }
+      - { series: 'nats_jetstream_account_overhead_bytes{account="good",kind="a"}', values: 50x30 }
+      - { series: 'nats_jetstream_account_overhead_limit_bytes{account="bad"}', values: 100x30 }
+      - { series: 'nats_jetstream_account_overhead_limit_bytes{account="good"}', values: 100x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsAccountOverheadNearLimit",account="bad"}', value: 1 }
   - name: full streams, but not one that discards old messages
     interval: 1m
     input_series:

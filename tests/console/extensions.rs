@@ -34,7 +34,7 @@ fn blocked_keys_and_letters_without_a_stream_are_found() {
     client.publish("$JS.API.CONSUMER.MSG.NEXT.S.clerks", &inbox, "", "");
     add_jobs(client);
     ["lost", "kept"].iter().for_each(|payload| give_up(client, payload));
-    tab.finds("deferred-limit", "clerks of S has 5 messages waiting for their keys");
+    tab.finds("deferred-limit", "clerks of S has 8 messages waiting for their keys");
     tab.finds("letters", "worker of JOBS cannot store 2 dead letters");
     client.api_ok("STREAM.MSG.DELETE.JOBS", &json!({"seq": 1}));
     tab.finds("letters-missed", "worker of JOBS has lost 1 message before");

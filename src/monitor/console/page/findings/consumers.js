@@ -71,8 +71,8 @@ function stuck(info, stream) {
       'It delivers more once its clients acknowledge. See why they do not, or raise the limit.'];
   }
   if (config.max_ack_pending > 0 && num_deferred >= config.max_ack_pending) {
-    return ['deferred-limit', `has ${count(num_deferred, 'message')} waiting for their keys, at its limit of ${number(config.max_ack_pending)}`,
-      'A key waits until its earlier message is acknowledged. Look at the oldest unacknowledged message and terminate it, or raise max_ack_pending.'];
+    return ['deferred-limit', `has ${count(num_deferred, 'message')} waiting for their keys`,
+      'A key waits until its earlier message is acknowledged. Look at the oldest unacknowledged message and terminate it, or set max_deliver.'];
   }
   const backlog = Number(num_pending) + num_ack_pending;
   if (backlog && config.deliver_subject && !info.push_bound) {
