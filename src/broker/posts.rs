@@ -93,9 +93,7 @@ pub(super) enum Dropped {
     TooLarge,
     #[error("an ack that crosses an import must go to the reply subject of its delivery")]
     MadeUpAck,
-    #[error(
-        "a request to an imported service has an empty line among its headers, or malformed ones"
-    )]
+    #[error("a request to an imported service has malformed headers")]
     MalformedHeaders,
     #[error("it is larger than any connection carries")]
     Huge,

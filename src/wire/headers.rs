@@ -118,6 +118,26 @@ pub fn with_only(block: &[u8], key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     Some(copy)
 }
 
+/// A copy of a block whose values have empty lines, as some clients send them. It has a blank for each.
+pub(crate) fn without_empty_lines(block: &[u8]) -> Option<Vec<u8>> {
+    let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+    let lines = block.strip_suffix(CRLF)?.strip_suffix(CRLF)?;
+    let version_len = memmem::find(lines, CRLF)?;
+    let (start, mut rest) = lines.split_at(version_len + memchr(b':', &lines[version_len..])?);
+    let mut copy = start.to_vec();
+    while let Some(at) = rest.iter().position(is_line_end) {
+        let (ends, after) =
+            rest[at..].split_at(rest[at..].iter().take_while(|b| is_line_end(b)).count());
+        let key_len = after.iter().take_while(|byte| is_key_byte(byte)).count();
+        let begins_header =
+            ends.ends_with(CRLF) && key_len > 0 && after.get(key_len) == Some(&b':');
+        copy.extend_from_slice(&rest[..at]);
+        copy.extend_from_slice(if begins_header { CRLF } else { b" " });
+        rest = after;
+    }
+    Some([&copy, rest, CRLF, CRLF].concat())
+}
+
 /// Splits a line at bare CRs and LFs, and counts the bytes of the parts before the first one that
 /// looks like the header `key`, each with one byte for its end. `None` at an empty part.
 fn before_look_alike(line: &[u8], key: &[u8]) -> Option<usize> {

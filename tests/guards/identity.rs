@@ -72,6 +72,25 @@ fn a_service_gets_no_look_alike_of_the_requester() {
 }
 
 #[test]
+fn an_empty_line_in_a_value_becomes_a_blank() {
+    let server = server();
+    let (mut requester, mut service) = (server.client("a"), server.client("x"));
+    let asked = service.subscribe("help");
+    service.flush();
+    for value in ["one\n\ntwo", "one\r\n\r\ntwo", "one\r\n\r\ntwo\r\n\r\nnats-request-info: {}\n"] {
+        requester.publish(
+            "help",
+            "answer",
+            &format!("NATS/1.0\r\nK: {value}\r\nL: kept\r\n\r\n"),
+            "",
+        );
+        let headers = service.next(asked).headers;
+        let start = "NATS/1.0\r\nK: one two\r\nL: kept\r\nNats-Request-Info: {\"acc\":\"A\"";
+        assert!(headers.starts_with(start), "{headers:?}");
+    }
+}
+
+#[test]
 fn the_answer_of_a_service_is_no_request() {
     let server = server();
     let (mut requester, mut service) = (server.client("a"), server.client("x"));

@@ -63,7 +63,8 @@ impl Links {
         let mut hub = Server::stopped("hub", &(gateway("here", here) + &listener));
         let mut there = Server::stopped("far", &gateway("there", there));
         let config = format!(
-            "{JETSTREAM}{ACCOUNTS}mqtt {{ listen: 127.0.0.1:{mqtt} }}
+            "jetstream {{ store_dir: '<store>', limits {{ max_overhead: 1GB }} }}
+            {ACCOUNTS}mqtt {{ listen: 127.0.0.1:{mqtt} }}
             tls {{ cert_file: cert.pem, key_file: key.pem }}, allow_non_tls: true
             leafnodes {{ remotes: [{{ url: 'nats://a:a@127.0.0.1:{leafs}', account: A }}] }}"
         );

@@ -112,7 +112,9 @@ impl RequestInfo {
         let info = batch.as_deref().unwrap_or(info);
         let via = self.via.as_ref().and_then(|via| with_field(info, VIA, via));
         let info = via.as_deref().unwrap_or(info);
-        headers::with_only(arrival.headers, REQUEST_INFO, info).map(Cow::Owned)
+        let with_info = |block: &[u8]| headers::with_only(block, REQUEST_INFO, info);
+        let mended = || with_info(&headers::without_empty_lines(arrival.headers)?);
+        with_info(arrival.headers).or_else(mended).map(Cow::Owned)
     }
 }
 

@@ -71,14 +71,14 @@ impl Connection {
         let is_due =
             !keeps_will.unwrap_or(self.will.as_ref().is_some_and(|will| waits(will.delay_s)));
         let will = self.will.take().filter(|_| is_due);
+        if let Some((will, throttle)) = will.as_ref().zip(self.inner.who.client.throttle()) {
+            // A will keeps its place before the client's next connection, so that one waits instead.
+            throttle.overdraw(will.payload.len(), sessions.api.hub.env.clock().now());
+        }
         if let Some(will) = &will
             && let Err(Ended { text: Some(problem), .. }) = self.publish_will(will)
         {
             self.inner.who.client.log_error(&problem);
-        }
-        if let Some((will, throttle)) = will.as_ref().zip(self.inner.who.client.throttle()) {
-            // A will keeps its place before the client's next connection, so that one waits instead.
-            throttle.overdraw(will.payload.len(), sessions.api.hub.env.clock().now());
         }
         let is_kept = will.is_some_and(|will| will.qos > 0 || will.retain);
         if has_detached {

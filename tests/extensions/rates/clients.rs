@@ -294,6 +294,23 @@ fn websocket_clients_are_charged() {
 }
 
 #[test]
+fn a_will_is_charged_and_holds_up_the_next_login_with_one() {
+    let port = free_port();
+    let config = format!("{}{JETSTREAM}mqtt {{ listen: 127.0.0.1:{port} }}", accounts(TRICKLE, ""));
+    let server = Server::start(&config);
+    let mut reader = server.client("a2");
+    let wills = reader.subscribe("gone");
+    reader.flush();
+    let hello = |id| mqtt::hello(mqtt::CLEAN, id, &["gone", &large()], "a");
+    drop(Mqtt::connect(port, &hello("first")));
+    reader.next(wills);
+    let mut next = Mqtt::open(port);
+    next.send(&hello("second"));
+    paused(&server, 1);
+    Mqtt::connect(port, &mqtt::hello(mqtt::CLEAN, "without", &[], "a"));
+}
+
+#[test]
 fn mqtt_clients_are_charged_and_outlast_their_keep_alive() {
     let port = free_port();
     let config =
