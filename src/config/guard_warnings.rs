@@ -4,7 +4,7 @@
 use super::options::Options;
 use crate::auth::permissions::{Checker, CheckerIds};
 use crate::auth::users::Permissions;
-use crate::wire::subject::collide;
+use crate::wire::subject::{collide, is_named_inbox};
 
 /// Most users that are named for one rule.
 const NAMED_MAX: usize = 8;
@@ -52,10 +52,12 @@ fn closed_target(user: &Checker) -> Option<&str> {
     })?;
     let has_inbox = |denied: &str| {
         let mut allowed = subscribe.iter().flat_map(|side| side.allow.iter().flatten());
-        user.has_private_inbox() && allowed.any(|own| collide(own.as_bytes(), denied.as_bytes()))
+        is_named_inbox(denied.as_bytes())
+            || user.has_private_inbox()
+                && allowed.any(|own| collide(own.as_bytes(), denied.as_bytes()))
     };
     let mut denied = publish.deny.iter().map(|entry| entry.trim());
-    denied.find(|denied| !denied.starts_with(['$', '_']) && !has_inbox(denied))
+    denied.find(|it| it.starts_with("$DLQ.") || !it.starts_with(['$', '_']) && !has_inbox(it))
 }
 
 fn shortened(mut warnings: Vec<String>) -> Vec<String> {

@@ -354,8 +354,8 @@ fn storage_size(item: Item<'_>, name: &str) -> Result<i64, ConfigError> {
 
 /// Reads `max_overhead`, of the server or of an account. With less, a floor would not hold one message.
 pub(super) fn max_overhead(item: Item<'_>) -> Result<i64, ConfigError> {
-    match storage_size(item, "max_overhead")? {
-        size @ (-1 | 16_000_000..) => Ok(size),
+    match storage_size(item, "max_overhead") {
+        Ok(size @ (-1 | 16_000_000..)) => Ok(size),
         _ => Err(item.error("max_overhead must be at least 16M, or -1 for no limit")),
     }
 }

@@ -205,11 +205,12 @@ fn limits(
         Limits::MaxPending => options.max_pending = item.integer()?,
         Limits::PublishRate => options.publish_rate = Some(super::publish_rate::parse(item)?),
         Limits::PermissionGuards => {
-            options.guards_only_warn = match item.text()?.to_ascii_lowercase().as_str() {
-                "enforce" => false,
-                "warn" => true,
-                _ => return Err(item.error("permission_guards must be enforce or warn")),
-            }
+            options.guards_only_warn =
+                match item.text().unwrap_or_default().to_ascii_lowercase().as_str() {
+                    "enforce" => false,
+                    "warn" => true,
+                    _ => return Err(item.error("permission_guards must be enforce or warn")),
+                }
         }
         Limits::PingInterval => options.ping_interval = cx.positive_duration("ping_interval", item),
         Limits::PingMax => options.max_pings_out = item.integer()?,

@@ -237,6 +237,13 @@ pub fn is_gateway_reply(subject: &[u8]) -> bool {
 /// Prefix of loop detection subjects. A server that gets its own one back is part of a loop.
 pub const LOOP_DETECTION: &[u8] = b"$LDS.";
 
+/// Whether the first token of `subject` has the word "inbox".
+pub(crate) fn is_named_inbox(subject: &[u8]) -> bool {
+    const WORD: &[u8] = b"inbox";
+    let first = tokens(subject).next().unwrap_or_default();
+    first.windows(WORD.len()).any(|part| part.eq_ignore_ascii_case(WORD))
+}
+
 /// The subjects of dead letters: a stream, a consumer, and the subject of the message.
 pub(crate) const LETTERS: &str = "$DLQ.*.*.>";
 

@@ -52,6 +52,18 @@ fn a_private_inbox_gets_responses_acks_and_deliveries() {
 }
 
 #[test]
+fn an_inbox_by_its_name_works_beside_other_listeners() {
+    everywhere("publish: {deny: 'app-inbox.>'}", |server, owner| {
+        owner.subscribe("app-inbox.>");
+        owner.flush();
+        let mut user = server.client("u");
+        let answers = user.subscribe("app-inbox.u.*");
+        user.publish("s.2", "app-inbox.u.1", "", "");
+        assert_eq!(user.next(answers).json()["seq"], 2);
+    });
+}
+
+#[test]
 fn a_service_passes_a_request_on_to_a_direct_get() {
     let permissions = "publish: '$JS.API.DIRECT.GET.>', subscribe: lookup, allow_responses: true";
     everywhere(permissions, |server, owner| {

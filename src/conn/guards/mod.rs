@@ -57,7 +57,7 @@ impl std::fmt::Display for Refusal {
             Rule::Reply => (
                 "reply subjects",
                 "the user has no permission for",
-                "and it is no inbox of its own: allow publishing there, or use an inbox that begins with _",
+                "and others may listen there: allow publishing there, or use an inbox that begins with _",
             ),
             Rule::Target => (
                 "targets",

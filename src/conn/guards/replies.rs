@@ -118,13 +118,12 @@ impl Guarded<'_> {
     }
 
     /// Whether `to` is an inbox of the user although a `deny` names it, as one does that keeps users
-    /// from forging each other's answers. A subject that the user may only read looks the same, but
-    /// others listen there.
+    /// from forging each other's answers. A subject that the user may only read looks the same, but it
+    /// has another name, and others listen there.
     pub(super) fn is_private_inbox(&self, user: &Checker, to: &[u8]) -> bool {
-        user.has_private_inbox()
-            && user.can_receive(to)
-            && !self.account.has_other_listeners(to, self.endpoint)
-            && !self.is_served(to)
+        let is_alone =
+            || user.has_private_inbox() && !self.account.has_other_listeners(to, self.endpoint);
+        user.can_receive(to) && (subject::is_named_inbox(to) || is_alone()) && !self.is_served(to)
     }
 
     /// Checks a message to `to` whose reply subject the user has no rights to.

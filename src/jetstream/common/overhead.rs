@@ -146,6 +146,12 @@ impl Overhead {
         self.used(kind) >= self.floor(kind) && self.room(kind) == 0
     }
 
+    /// Whether a kind has less room than it has taken.
+    pub(crate) fn is_half_full(&self, kind: Kind) -> bool {
+        let used = self.used(kind);
+        2 * used >= self.floor(kind) && self.room(kind) <= used
+    }
+
     fn used(&self, kind: Kind) -> usize {
         self.used[kind as usize].load(Relaxed)
     }

@@ -4,7 +4,7 @@
 //! order. After a few turns a task takes over, so that a long backlog does not hold up a
 //! connection.
 
-use super::core::{Source, StopReason};
+use super::core::{Room, Source, StopReason};
 use super::outlet::Out;
 use super::{Consumer, State};
 use crate::base::disk::DiskUse;
@@ -111,11 +111,15 @@ impl Consumer {
         let mut out = Out::new(self, &account.account, posts);
         out.letter_inbox = self.letter_inbox(state);
         let has_letters = out.letter_inbox.is_some();
-        let is_crowded = account.overhead.is_full(Kind::Pending);
-        if is_crowded {
-            account.warn_of_overhead(Kind::Pending);
-        }
-        state.core.set_crowded(is_crowded);
+        let room = match account.overhead.is_half_full(Kind::Pending) {
+            false => Room::Ample,
+            true if account.overhead.is_full(Kind::Pending) => {
+                account.warn_of_overhead(Kind::Pending);
+                Room::None
+            }
+            true => Room::Tight,
+        };
+        state.core.set_room(room);
         state.core.tick(now, &mut out);
         let rest = {
             let (mut messages, mut message) = (stream.lock(), StoredMessage::default());

@@ -120,3 +120,45 @@ fn a_tiny_budget_is_refused() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("max_overhead must be at least 16M, or -1"), "{said}");
 }
+
+#[test]
+fn a_consumer_goes_on_when_the_budget_has_room_again() {
+    let (_server, mut client) = start("max_overhead: 16M");
+    stream(&mut client, "S", json!({"storage": "memory"}));
+    fill(&mut client);
+    client.send("PUB S 0\r\n\r\n".repeat(20_000));
+    client.request("S", "", "");
+    client.subscribe("out");
+    let config = json!({
+        "durable_name": "c", "deliver_subject": "out", "ack_policy": "explicit",
+        "max_ack_pending": 50_000, "ack_wait": 600_000_000_000_u64,
+    });
+    consumer(&mut client, "c", config);
+    let pending = |client: &mut Client| {
+        client.api_ok("CONSUMER.INFO.S.c", &Value::Null)["num_ack_pending"].as_u64().unwrap()
+    };
+    eventually("its floor is full", || (pending(&mut client) > 16_000).then_some(()));
+    assert!(pending(&mut client) < 20_000);
+    client.api_ok("STREAM.DELETE.F", &Value::Null);
+    eventually("it has all", || (pending(&mut client) == 20_001).then_some(()));
+}
+
+#[test]
+fn a_stuck_key_leaves_half_of_the_budget_to_others() {
+    let (server, mut client) = start("max_overhead: 16M");
+    stream(&mut client, "S", json!({"storage": "memory"}));
+    for _ in 0..26 {
+        client.send("PUB S 0\r\n\r\n".repeat(10_000));
+        client.request("S", "", "");
+    }
+    client.subscribe("out");
+    let config = json!({
+        "durable_name": "c", "deliver_subject": "out", "ack_policy": "explicit",
+        "max_ack_pending": 100_000, "metadata": {"ext.max_ack_pending_per_subject": "1"},
+    });
+    consumer(&mut client, "c", config);
+    eventually("it has read ahead", || (used(&server, "pending") >= 8_000_000).then_some(()));
+    keeps_one(&mut client, "O");
+    assert_eq!(error(&publish_ids(&mut client, "O", 0..4 * IDS)), "");
+    assert!(used(&server, "pending") < 9_000_000);
+}

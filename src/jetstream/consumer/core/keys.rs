@@ -5,7 +5,7 @@
 //! else is stored: the counts are rebuilt from the subjects of the pending messages.
 
 use super::pending::{Entry, Held, NO_KEY};
-use super::{Core, Event, Outlet, Source, StopReason, Token};
+use super::{Core, Event, Outlet, Room, Source, StopReason, Token};
 use crate::base::limits::{FREE_PENDING, HELD_BACK_MAX};
 use crate::broker::hash::Seed;
 use crate::jetstream::plan::extensions::KeyLimits;
@@ -342,7 +342,12 @@ impl Core {
             self.keys.iter_mut().for_each(|keys| _ = keys.ready.remove(&seq));
         }
         let (deferred, usual) = (self.pending.deferred(), self.most_pending());
-        if deferred >= usual.max(HELD_BACK_MAX) || self.is_crowded && deferred >= FREE_PENDING {
+        let bound = match self.room {
+            Room::Ample => usual.max(HELD_BACK_MAX),
+            Room::Tight => usual,
+            Room::None => usual.min(FREE_PENDING),
+        };
+        if deferred >= bound {
             return Err(StopReason::AckPending);
         }
         let Some(keys) = &mut self.keys else { return Ok(false) };

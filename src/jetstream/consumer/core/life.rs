@@ -50,7 +50,7 @@ impl Core {
             rest: StopReason::Idle,
             changed: false,
             reports_done: false,
-            is_crowded: false,
+            room: super::Room::Ample,
             done: Vec::new(),
             updates: None,
             config,

@@ -41,7 +41,7 @@ mod unsaved;
 pub use acks::{Token, nak_delay};
 pub use letters::{DeadLetter, DeadLetterCounts, LETTER_PREFIX, Reason};
 pub use life::Inactivity;
-pub use pending::Held;
+pub use pending::{Held, Room};
 pub use requests::Request;
 pub use unsaved::Unsaved;
 
@@ -289,8 +289,7 @@ pub struct Core {
     changed: bool,
     /// The stream's retention depends on which messages are finished.
     reports_done: bool,
-    /// The account has no memory for more than [`FREE_PENDING`] messages.
-    is_crowded: bool,
+    room: Room,
     done: Vec<u64>,
     /// Changes to replicate; `None` without replicas.
     // The box keeps idle consumers in a smaller size class.
@@ -393,9 +392,9 @@ impl Core {
         self.pending.len().saturating_sub(FREE_PENDING) * PENDING_COST
     }
 
-    /// Sets whether the account has used up its memory for pending messages.
-    pub fn set_crowded(&mut self, is_crowded: bool) {
-        self.is_crowded = is_crowded;
+    /// Sets how much of the account's memory for pending messages is left.
+    pub fn set_room(&mut self, room: Room) {
+        self.room = room;
     }
 
     /// Whether the consumer is paused.
@@ -477,7 +476,7 @@ impl Core {
         if acks && most > 0 && self.pending.delivered().saturating_sub(aside) >= most {
             return Some(StopReason::AckPending);
         }
-        if self.is_crowded && self.pending.delivered() >= FREE_PENDING {
+        if self.room == Room::None && self.pending.delivered() >= FREE_PENDING {
             if self.config.ack_policy == AckPolicy::FlowControl {
                 self.ask(out);
             }
@@ -705,6 +704,9 @@ impl Core {
     pub fn next_due(&self, wall_ns: i64, now: i64) -> Option<i64> {
         let pause = self.config.pause_until.map(|until| until.unix_ns());
         let resumes = pause.filter(|until| *until > wall_ns).map(|until| until - wall_ns + now);
+        let waits_for_room = self.room != Room::Ample
+            && self.rest == StopReason::AckPending
+            && self.pending.len() >= FREE_PENDING.min(self.most_pending());
         [
             self.check_at,
             self.requests.next_due(),
@@ -713,6 +715,7 @@ impl Core {
             self.pace.as_ref().and_then(|pace| pace.waits_until()),
             self.letters.as_ref().and_then(|letters| letters.next_due()),
             self.keys.as_ref().and_then(|keys| keys.next_due()),
+            waits_for_room.then(|| now.saturating_add(Room::LOOK_AGAIN)),
             self.next_life_check(),
             resumes,
         ]

@@ -9,6 +9,23 @@ const SPARE: usize = 64;
 /// [`Entry::key`] of a message without a limit per key.
 pub const NO_KEY: u32 = u32::MAX;
 
+/// How much of an account's memory for pending messages is left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// More than half.
+    Ample,
+    /// Less. No consumer defers more than its `max_ack_pending`, so stuck keys leave that to others.
+    Tight,
+    /// Each consumer has only those that are free.
+    None,
+}
+
+impl Room {
+    /// A consumer that lacks room looks again after this many nanoseconds: whoever frees some, in any
+    /// of the account's streams, wakes nobody.
+    pub(super) const LOOK_AGAIN: i64 = 1_000_000_000;
+}
+
 /// Why no ack wait runs for a pending message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Held {

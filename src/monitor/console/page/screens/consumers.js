@@ -95,7 +95,7 @@ const SETTINGS = [
   subjectsSetting('filter_subjects', 'Filters', 'Separated by spaces; empty for all'),
   DESCRIPTION,
   limitSetting('max_ack_pending', 'Max unacknowledged'),
-  periodSetting('ack_wait', 'Ack wait', 'Such as 30s'),
+  periodSetting('ack_wait', 'Ack wait', 'Such as 30s. With a backoff, its first value counts instead'),
   limitSetting('max_deliver', 'Max deliveries'),
 ];
 const EXTENSIONS = 'Extensions are keys in "metadata", such as "ext.dead_letter": "max_deliver,term".';
