@@ -170,9 +170,12 @@ impl Session<'_> {
         message: &Message<'_>,
     ) {
         let Message { subject, reply, .. } = *message;
-        if self.leaf.ctx.first_in_a_while(&format!("{:?} in {}", refusal.rule, self.account.name)) {
-            self.leaf
-                .log_error(&format!("Dropped a message to {} by the {refusal}", quote(subject)));
+        let (ctx, account) = (&self.leaf.ctx, &self.account);
+        if ctx.first_in_a_while(&format!("{:?} in {}", refusal.rule, account.name))
+            && account.may_log(&ctx.hub)
+        {
+            let (label, to) = (self.leaf.label(), quote(subject));
+            ctx.hub.log.warn(format_args!("{label} - Dropped a message to {to} by the {refusal}"));
         }
         match refusal.rule {
             // A consumer of the same name behind the connection may have taken it, and answers.
