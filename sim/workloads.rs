@@ -3,7 +3,7 @@
 use crate::client::{Client, Refusal};
 use crate::context::{Checked, Phase, SECOND, Sim};
 use crate::ensure;
-use crate::family::{CONSUMER, Family, Keeps, Stream};
+use crate::family::{CONSUMER, Family, Stream};
 use crate::ledger::KEYS;
 use crate::plan::{Change, Shape};
 use nats_testkit::Message;
@@ -67,8 +67,8 @@ impl User {
 
     async fn publish_all(&mut self) -> Checked {
         while self.runs_before(Phase::Verifying) {
-            // Only a stream that keeps its messages is sure to know their ids after a restart.
-            let tries = if self.family.origin().keeps == Keeps::All { 5 } else { 1 };
+            // A swap has no id.
+            let tries = if self.family.shape == Shape::KeyValue { 1 } else { 5 };
             let _ = self.publish(tries, 2 * SECOND).await?;
             self.pause().await;
         }

@@ -57,6 +57,11 @@ pub fn check(subject: &[u8], headers: &[u8]) -> Result<(), Malformed> {
     if all { Ok(()) } else { Err(Malformed::Header) }
 }
 
+/// The id by which its publisher repeats the message, if it has one.
+pub fn id(block: &[u8]) -> Option<&[u8]> {
+    headers::value(block, b"Nats-Msg-Id").filter(|id| !id.is_empty())
+}
+
 /// The message's own time to live in seconds; -1 means forever, 0 that it has none or an unreadable
 /// one.
 pub fn ttl_s(block: &[u8]) -> i64 {

@@ -7,6 +7,7 @@ pub mod archive;
 pub mod commit;
 pub mod consumer;
 pub mod file;
+pub mod ids;
 pub mod lookahead;
 pub mod memory;
 pub mod message;

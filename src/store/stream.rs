@@ -6,6 +6,7 @@
 //! epoch.
 
 use super::file::record::SEQ_MAX;
+use super::ids::{Ids, KnownId};
 use super::schedules::Schedules;
 use super::sources::{SourceState, Sources};
 use super::stream_state::DeleteBlock;
@@ -451,6 +452,14 @@ pub trait StreamStore: Send {
     fn apply_sources_state(&mut self, sources: &Sources);
     /// Sets the state of one source, if it is followed.
     fn advance_source(&mut self, name: &[u8], state: SourceState);
+    /// The message ids within the duplicate window, those of removed messages too.
+    fn ids(&self) -> &Ids;
+    /// Notes the id of the last sequence.
+    fn note_id(&mut self, id: &[u8], time_ns: i64);
+    /// Adds the ids that another copy of the stream knows.
+    fn adopt_ids(&mut self, ids: Vec<KnownId>) -> Result<(), StoreError>;
+    /// Forgets the ids whose window has ended. Returns when the next one does.
+    fn expire_ids(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError>;
     /// The schedules, if the stream allows them.
     fn schedules(&mut self) -> Option<&mut Schedules>;
     /// Forgets in-flight scheduled messages after a leader change.

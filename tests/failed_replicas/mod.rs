@@ -5,6 +5,7 @@ mod backlogs;
 mod bad_disks;
 mod failover;
 mod full_disks;
+mod ids;
 mod memory;
 mod mqtt;
 mod power_cuts;

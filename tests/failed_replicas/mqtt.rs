@@ -1,7 +1,9 @@
 //! MQTT's retained messages while servers are cut off or slow.
 
-use super::{Cluster, MILLI, leader, with_cluster};
+use super::{Cluster, MILLI, SETTLE, leader, start_with, with_cluster};
+use nats_server::base::fs::Fault;
 use nats_server::base::net::Stream;
+use nats_testkit::nats;
 use serde_json::{Value, json};
 
 const CONNACK: &[u8] = b"\x20\x02\0\0";
@@ -70,6 +72,44 @@ fn a_slow_subscribe_does_not_count_against_the_keep_alive() {
         cluster.servers[at].0.set_paused(false);
         let seen = cluster.answers(&device, PINGREQ).await;
         assert!(seen.ends_with(&[b"old", PINGRESP, PINGRESP].concat()), "{seen:?}");
+    });
+}
+
+#[test]
+fn a_connection_that_was_stuck_publishes_nothing_after_its_successor() {
+    with_cluster(async |cluster| {
+        let away = cluster.retain(1).await;
+        let (at, other) = ((away + 1) % 3, (away + 2) % 3);
+        cluster.device(other, 0).await;
+        let old = cluster.device(at, 0).await;
+        let watcher = cluster.client.env().net().connect(&format!("n{at}"), 4222).await.unwrap();
+        cluster.answers(&watcher, b"CONNECT {}\r\nSUB u 1\r\nPING\r\n").await;
+        cluster.servers[away].0.set_paused(true);
+        cluster.world.sleep(SETTLE).await;
+        // The subscription waits for the retained messages, and the message behind it.
+        old.write_all(&[SUBSCRIBE, b"\x30\x06\0\x01uold"].concat()).await.unwrap();
+        cluster.world.sleep(100 * MILLI).await;
+        let new = cluster.device(other, 0).await;
+        new.write_all(b"\x30\x06\0\x01unew").await.unwrap();
+        cluster.servers[away].0.set_paused(false);
+        cluster.world.sleep(SETTLE).await;
+        let seen = nats::messages(&cluster.answers(&watcher, b"PING\r\n").await);
+        assert_eq!(seen.last().unwrap().body, b"new");
+    });
+}
+
+#[test]
+fn a_message_that_meets_a_failed_disk_is_not_acknowledged() {
+    with_cluster(async |cluster| {
+        let host = cluster.world.add_host("n3", 0);
+        let config = "server_name: n3, mqtt { port: 1883 }, jetstream { store_dir: /data }";
+        let _single = start_with(host.start(), config.to_owned()).await;
+        let device = cluster.device(3, 0).await;
+        assert_eq!(cluster.answers(&device, RETAIN).await, PUBACK);
+        cluster.world.sleep(SETTLE).await;
+        host.disk().fail_at(1, Fault::Io);
+        assert_eq!(cluster.answers(&device, RETAIN).await, b"");
+        assert_eq!(cluster.answers(&cluster.device(3, 0).await, RETAIN).await, b"");
     });
 }
 

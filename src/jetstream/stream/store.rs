@@ -159,7 +159,7 @@ impl Store {
         if state.last_seq >= next {
             to.skip_many(next, state.last_seq + 1 - next, now_ns)?;
         }
-        Ok(())
+        to.adopt_ids(from.ids().after(0).collect())
     }
 
     /// Saves the state for the next start. Blocks.

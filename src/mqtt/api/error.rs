@@ -55,14 +55,21 @@ impl ApiError {
         Self::Refused { code: Self::WRONG_SEQUENCE, description: "wrong last sequence".to_owned() }
     }
 
-    /// Whether the request may succeed later, as when a stream has no leader or its disk is full.
+    /// Whether the request may succeed later, as when a stream has no leader or its disk is full or fails.
     pub(in crate::mqtt) fn is_temporary(&self) -> bool {
         let codes = [Self::UNAVAILABLE, Self::STREAM_OFFLINE, Self::CONSUMER_OFFLINE];
-        let is_disk_full = matches!(self, Self::Refused { code: Self::NO_RESOURCES, description }
-            if description.ends_with("is full"));
+        let is_disk = match self {
+            Self::Refused { code: Self::NO_RESOURCES, description } => {
+                description.ends_with("is full")
+            }
+            Self::Refused { code: Self::STORE_FAILED, description } => {
+                description.contains("(os error ")
+            }
+            _ => false,
+        };
         codes.into_iter().any(|code| self.is(code))
             || matches!(self, Self::Timeout { .. })
-            || is_disk_full
+            || is_disk
     }
 
     /// Whether the request has met an election or got no answer. It may have taken effect.

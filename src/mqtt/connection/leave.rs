@@ -70,7 +70,7 @@ impl Connection {
         // Before anything is awaited, since no reload reaches the connection any more.
         let is_due =
             !keeps_will.unwrap_or(self.will.as_ref().is_some_and(|will| waits(will.delay_s)));
-        let will = self.will.take().filter(|_| is_due);
+        let will = self.will.take().filter(|_| is_due && !self.client.is_overtaken());
         if let Some((will, throttle)) = will.as_ref().zip(self.inner.who.client.throttle()) {
             // A will keeps its place before the client's next connection, so that one waits instead.
             throttle.overdraw(will.payload.len(), sessions.api.hub.env.clock().now());
@@ -109,7 +109,8 @@ impl Connection {
     async fn await_arrival(&mut self, Link { sessions, .. }: &Link) {
         self.client.settled().await;
         // The client has got no ack for what fails.
-        let _ = self.await_confirmations(|| false).await;
+        let client = self.client.clone();
+        let _ = self.await_confirmations(|| client.is_overtaken()).await;
         if !sessions.is_standalone && self.client.endpoint.stats.in_msgs.load(Ordering::Relaxed) > 0
         {
             let flushed = sessions.api.account.sublist.flush_routes();

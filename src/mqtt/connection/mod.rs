@@ -332,7 +332,9 @@ impl Connection {
         for _ in 0..BATCHES_PER_TURN {
             // What has arrived counts, such as a DISCONNECT before the client's next connection.
             let closing = self.client.endpoint.closing();
-            let drains = closing.is_some_and(spares_input) && (self.resume || self.last_reads > 0);
+            let drains = closing.is_some_and(spares_input)
+                && (self.resume || self.last_reads > 0)
+                && !self.client.is_overtaken();
             if let Some(reason) = closing.filter(|_| !drains) {
                 return Poll::Ready(Turn::End(reason.into()));
             }
@@ -367,8 +369,8 @@ impl Connection {
     }
 
     /// Whether what is left for JetStream must wait, in [`Self::settle`]: for a new subscription or leader,
-    /// or for the user's stream. Only its id keeps a released message from being stored twice, and a restart
-    /// forgets that once subscribers have taken the message. So its release must end right after it.
+    /// or for the user's stream. Only its id keeps a released message from being stored twice, and only within the
+    /// duplicate window. So its release must end right after it.
     fn is_held(&self) -> bool {
         let has_hold = |link: &Link| {
             link.sessions.holds.has(self.client.endpoint.id)
@@ -386,6 +388,9 @@ impl Connection {
     /// Publishes what the last batch left for JetStream.
     pub(super) fn send_posts(&mut self) {
         if let Some(link) = self.link.as_ref().filter(|_| !self.posts.is_empty()) {
+            if self.client.is_overtaken() {
+                return drop(self.posts.take());
+            }
             if !link.sessions.is_standalone && !self.client.is_settled() {
                 self.unanswered.get_or_insert_default().add(&link.sessions.api, &self.posts);
             }

@@ -157,7 +157,13 @@ impl Connection {
             self.stop_holding(link, &one.filter);
             if one.failure.is_some() {
                 let is_stored = link.session.lock().subs.contains(&one.filter);
-                self.take_down(link, &one.filter, is_stored).await;
+                // By now the marker of a shared subscription may be that of the client's next connection.
+                // A search removes it if the record lacks the subscription.
+                let is_shared = one.filter.share.is_some();
+                self.take_down(link, &one.filter, is_stored || is_shared).await;
+                if is_shared {
+                    link.sessions.watch.search_again();
+                }
                 has_failed = true;
             } else if is_new {
                 has_changed |= link.session.lock().subs.insert(&one.filter, one.terms);

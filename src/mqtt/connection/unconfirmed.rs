@@ -152,7 +152,11 @@ impl Connection {
         let Some(Link { sessions, .. }) = &self.link else { return Ok(()) };
         let is_over = || self.client.endpoint.closing().is_some();
         match subject {
-            Some(to) => sessions.learn(&to).await,
+            Some(to) => tokio::select! {
+                biased;
+                () = sessions.learn(&to) => {}
+                () = self.client.woken(is_over) => {}
+            },
             None => sessions.user_streams.list(&sessions.api, is_over).await?,
         }
         Ok(())

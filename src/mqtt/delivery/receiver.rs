@@ -18,6 +18,7 @@ use crate::wire::mqtt::{Ack, Connect, Malformed, Reason, Version, answer, kind};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The output of an MQTT client.
@@ -49,6 +50,8 @@ pub(crate) struct Receiver {
     /// Whether the connection has let go of its session, and its messages and its will have arrived.
     is_gone: AtomicBool,
     has_gone: Notify,
+    /// Whether the client's next connection has stopped waiting for that.
+    is_overtaken: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -96,6 +99,7 @@ impl Receiver {
                 has_gap: AtomicBool::new(false),
                 is_gone: AtomicBool::new(false),
                 has_gone: Notify::new(),
+                is_overtaken: AtomicBool::new(false),
             }
         })
     }
@@ -133,6 +137,18 @@ impl Receiver {
     /// Waits until another connection of the client can follow this one.
     pub(crate) async fn gone(&self) {
         until(&self.has_gone, || self.is_gone.load(Ordering::SeqCst)).await;
+    }
+
+    /// Waits as long as the client's next connection does. What this one has not published by then would come
+    /// out of order, so it never does. It has acknowledged none of that.
+    pub(crate) async fn gone_or_overtaken(&self, limit: Duration) {
+        if self.hub.env.clock().timeout(limit, self.gone()).await.is_none() {
+            self.is_overtaken.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn is_overtaken(&self) -> bool {
+        self.is_overtaken.load(Ordering::Relaxed)
     }
 
     pub(crate) fn add_released(&self, message: Key) {

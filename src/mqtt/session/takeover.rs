@@ -34,7 +34,7 @@ impl Sessions {
         };
         let label = before.endpoint.label();
         let was_open = before.endpoint.close(CloseReason::DuplicateClientId);
-        self.api.hub.env.clock().timeout(TAKEOVER_MAX, before.gone()).await;
+        before.gone_or_overtaken(TAKEOVER_MAX).await;
         (was_open && !before.has_disconnected()).then(|| {
             self.replaced(&session.id);
             label.to_string()
@@ -73,7 +73,7 @@ impl Sessions {
         let (sessions, reply) = (self.clone(), request.reply.to_vec());
         self.spawn(async move {
             let (api, mut posts) = (&sessions.api, Posts::default());
-            api.hub.env.clock().timeout(TAKEOVER_MAX, client.gone()).await;
+            client.gone_or_overtaken(TAKEOVER_MAX).await;
             api.answer(&mut posts, &reply);
             api.send(posts);
         });

@@ -18,6 +18,7 @@ use crate::base::Env;
 use crate::base::long_step;
 use crate::ds::expiries::Expiries;
 use crate::model::{StorageType, StreamConfig, Time};
+use crate::store::ids::Ids;
 use crate::store::message;
 use crate::store::proposals::Proposals;
 use crate::store::schedules::Schedules;
@@ -48,6 +49,7 @@ pub struct MemoryStore {
     proposals: Proposals,
     schedules: Option<Schedules>,
     sources: Sources,
+    ids: Ids,
     effects: Effects,
     closed: bool,
 }
@@ -75,6 +77,7 @@ impl MemoryStore {
             proposals: Proposals::default(),
             schedules: config.allow_msg_schedules.then(Schedules::new),
             sources: Sources::default(),
+            ids: Ids::default(),
             effects: Effects::default(),
             closed: false,
         })

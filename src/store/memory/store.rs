@@ -4,6 +4,7 @@ use super::MemoryStore;
 use super::messages::size_of;
 use crate::ds::expiries::Expiries;
 use crate::model::{SimpleState, StorageType, StreamConfig, StreamState, Time};
+use crate::store::ids::{Ids, KnownId};
 use crate::store::message;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
@@ -37,7 +38,9 @@ impl StreamStore for MemoryStore {
     fn footprint(&self) -> usize {
         let deadlines = self.expiries.len() * EXPIRY_BYTES
             + self.schedules.as_ref().map_or(0, |all| all.len() * SCHEDULE_BYTES);
-        STREAM_BYTES + self.messages.footprint() + self.subjects.footprint() + deadlines
+        // The tables of the ids may be half empty.
+        let ids = 2 * self.ids.bytes();
+        STREAM_BYTES + self.messages.footprint() + self.subjects.footprint() + deadlines + ids
     }
 
     fn last_seq(&self) -> u64 {
@@ -219,6 +222,7 @@ impl StreamStore for MemoryStore {
 
     fn truncate(&mut self, seq: u64, now_ns: i64) -> Result<(), StoreError> {
         self.open()?;
+        self.ids.truncate(seq);
         if seq == 0 {
             self.clear(0);
             self.last_time = Time::from_unix_ns(now_ns);
@@ -426,6 +430,23 @@ impl StreamStore for MemoryStore {
         if let Some(known) = self.sources.0.get_mut(name) {
             *known = state;
         }
+    }
+
+    fn ids(&self) -> &Ids {
+        &self.ids
+    }
+
+    fn note_id(&mut self, id: &[u8], time_ns: i64) {
+        self.ids.insert(id, self.last_seq, self.config.duplicate_window.0, time_ns);
+    }
+
+    fn adopt_ids(&mut self, ids: Vec<KnownId>) -> Result<(), StoreError> {
+        self.ids.merge(ids.into_iter().filter(|known| known.seq <= self.last_seq));
+        Ok(())
+    }
+
+    fn expire_ids(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
+        Ok(self.ids.forget(self.config.duplicate_window.0, now_ns))
     }
 
     fn schedules(&mut self) -> Option<&mut Schedules> {

@@ -67,7 +67,7 @@ impl Turn<'_> {
             let seq = self.store.skip(0, self.now_ns, true)?;
             self.removals.skipped();
             self.note_source(&checked.headers);
-            self.remember(checked.id, seq, self.now_ns);
+            self.remember(checked.id, self.now_ns);
             self.replace(checked, 0, 0)?;
             return Ok(seq);
         }
@@ -79,7 +79,7 @@ impl Turn<'_> {
         let time_ns = checked.time_ns.unwrap_or(self.now_ns);
         self.store.store_raw(checked.new_message(), 0, time_ns, false)?;
         let seq = self.store.last_seq();
-        self.remember(checked.id, seq, self.now_ns);
+        self.remember(checked.id, self.now_ns);
         self.replace(checked, 0, 1)?;
         self.plan_for(checked);
         if let Some(target) = target
@@ -91,13 +91,13 @@ impl Turn<'_> {
     }
 
     /// Notes the id of the last message, which may be empty.
-    pub(super) fn remember(&mut self, id: &[u8], seq: u64, time_ns: i64) {
+    pub(super) fn remember(&mut self, id: &[u8], time_ns: i64) {
         let ingest = &mut *self.ingest;
         ingest.last_id.clear();
         if !id.is_empty() {
             ingest.last_id.extend_from_slice(id);
             let window_ns = self.rules.config.duplicate_window.0;
-            ingest.ids.insert(id, seq, window_ns, time_ns);
+            self.store.note_id(id, time_ns);
             self.plan(Task::Ids, time_ns.saturating_add(window_ns));
         }
     }

@@ -272,7 +272,7 @@ impl Turn<'_> {
         if id.is_empty() || config.mirror.is_some() {
             return None;
         }
-        self.ingest.ids.get(id, config.duplicate_window.0, self.now_ns)
+        self.store.ids().get(id, config.duplicate_window.0, self.now_ns)
     }
 
     pub(super) fn check_last_id(&self, directives: &Directives<'_>) -> Result<(), ApiError> {

@@ -3,11 +3,11 @@
 
 use super::Turn;
 use super::directives::Directives;
-use super::ids::Ids;
 use super::timers::Task;
 use crate::jetstream::group::Node;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::replica::{Entry, Gap, Message};
+use crate::store::ids::KnownId;
 use crate::store::message;
 use crate::store::stream::{NewMessage, StoreError};
 use crate::store::stream_state::EncodedStreamState;
@@ -89,6 +89,15 @@ impl Stream {
         written && fit
     }
 
+    /// Adds the ids that the leader knows.
+    pub(in crate::jetstream::stream) fn adopt_ids(self: &Arc<Self>, mut ids: Vec<KnownId>) {
+        self.write(|turn| {
+            ids.iter_mut().for_each(|known| known.time_ns = known.time_ns.min(turn.now_ns));
+            turn.plan(Task::Ids, turn.now_ns);
+            turn.store.adopt_ids(ids)
+        });
+    }
+
     /// Changes the store of a replica. Returns whether that worked.
     pub(super) fn write(
         self: &Arc<Self>,
@@ -112,13 +121,16 @@ impl Turn<'_> {
         self.is_changed = true;
         self.stream.note_reused_after(seq);
         let is_emptied = seq < self.store.fast_state().first_seq;
+        let ids =
+            Vec::from_iter(self.store.ids().after(0).filter(|it| is_emptied && it.seq <= seq));
         self.store.truncate(if is_emptied { 0 } else { seq }, self.now_ns)?;
         let next = (seq + 1).max(self.rules.config.first_seq);
         if next > self.store.last_seq() + 1 {
             self.store.compact(next)?;
         }
-        self.ingest.ids = Ids::new(&mut self.ingest.rng);
-        self.ingest.last_id.clear();
+        if !ids.is_empty() {
+            self.store.adopt_ids(ids)?;
+        }
         self.ingest.recover(self.store, self.now_ns);
         Ok(())
     }
@@ -155,7 +167,7 @@ impl Turn<'_> {
         let new = NewMessage { subject, headers, payload, ttl_s: message::ttl_s(headers) };
         self.store.store_raw(new, next, time_ns, false)?;
         // This replica has to recognize duplicates once it leads.
-        self.remember(Directives::read(headers).msg_id.unwrap_or_default(), next, time_ns);
+        self.remember(Directives::read(headers).msg_id.unwrap_or_default(), time_ns);
         Ok(true)
     }
 }

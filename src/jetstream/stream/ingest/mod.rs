@@ -14,7 +14,6 @@
 //! | `committed.rs` | applying committed messages on every replica |
 //! | `undecided.rs` | which messages of an upstream leader a follower of an interest stream keeps |
 //! | `fetched.rs` | snapshot state and catch-up messages from the leader |
-//! | `ids.rs` | duplicate detection |
 //! | `rate.rs` | the rate limit |
 //! | `rules.rs` | the configuration, prepared for ingesting |
 //! | `timers.rs` | expiry, schedules and other deadlines |
@@ -37,7 +36,6 @@ mod directives;
 mod drain_guard;
 mod fast;
 mod fetched;
-mod ids;
 mod inbox;
 pub mod open;
 mod pipeline;
@@ -74,13 +72,13 @@ use crate::jetstream::common::policy::Policy;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group;
 use crate::model::{StorageType, StreamConfig};
-use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
+use crate::store::message;
+use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
 use crate::wire::mqtt::domain::{self, Intake};
 use answers::AckFields;
 use check::{Checked, Origin, Refusal};
 use directives::Directives;
 use drain_guard::DrainGuard;
-use ids::Ids;
 use inbox::OfferResult;
 use pipeline::Pipeline;
 use rate::Limiter;
@@ -130,8 +128,7 @@ pub struct IngestState {
     rules: Arc<Rules>,
     limiter: Option<Box<Limiter>>,
     rng: Rng,
-    ids: Ids,
-    /// What the ids count against the account.
+    /// What the message ids count against the account.
     ids_held: Charge,
     /// The same for the store's subjects, and for the messages in flight.
     subjects_held: Charge,
@@ -427,7 +424,7 @@ impl Stream {
             work(&mut turn);
             let wants_sync = turn.finish();
             let Turn { is_changed, failed, .. } = turn;
-            ingest.ids_held.set(ingest.ids.bytes());
+            ingest.ids_held.set(store.get().ids().bytes());
             if failed.is_none() {
                 ingest.propose_batches(self, posts);
                 ingest.time_acks(&self.ctx, always);
@@ -496,18 +493,16 @@ impl Stream {
 }
 
 impl IngestState {
-    /// Creates the state for `store`, and reads the ids within the duplicate window. Blocks.
+    /// Creates the state for `store`. Blocks.
     pub fn new(
         account: &JsAccount,
         config: Arc<StreamConfig>,
         store: &mut dyn StreamStore,
     ) -> Self {
         let ctx = &account.ctx;
-        let mut rng = ctx.hub.rng();
         let mut ingest = Self {
             limiter: Limiter::of(&config, None),
             rules: Arc::new(Rules::new(ctx, config)),
-            ids: Ids::new(&mut rng),
             ids_held: account.overhead.charge(Kind::Ids),
             subjects_held: account.overhead.charge(Kind::Subjects),
             proposed_held: match store.kind() {
@@ -515,7 +510,7 @@ impl IngestState {
                 StorageType::Memory => account.counts.proposed_to_memory.hold(),
             },
             footprint: ctx.memory.part(),
-            rng,
+            rng: ctx.hub.rng(),
             last_id: Vec::new(),
             atomic: atomic::Batches::default(),
             fast: fast::Batches::default(),
@@ -550,8 +545,7 @@ impl IngestState {
         if !self.is_closed {
             self.subjects_held.set(store.subject_memory());
             if let footprint @ 1.. = store.footprint() {
-                // The tables of the ids may be half empty.
-                self.footprint.set(footprint + 2 * self.ids.bytes());
+                self.footprint.set(footprint);
             }
             self.proposed_held.set(self.growth_in_flight(stored) as usize);
         }
@@ -559,31 +553,11 @@ impl IngestState {
 
     fn recover(&mut self, store: &mut dyn StreamStore, now_ns: i64) {
         let window_ns = self.rules.config.duplicate_window.0;
-        let last_seq = store.last_seq();
-        let first = match window_ns {
-            1.. => store.seq_from_time(now_ns.saturating_sub(window_ns)),
-            _ => last_seq,
-        };
-        let mut next = first.max(1);
-        while next <= last_seq {
-            let loaded = store.load_next(Filter::All, next, &mut self.found);
-            let seq = match loaded {
-                Ok(()) => self.found.seq,
-                Err(StoreError::Eof | StoreError::Closed) => break,
-                Err(StoreError::BadMessage(seq)) => seq.max(next),
-                Err(_) => next,
-            };
-            next = seq + 1;
-            if loaded.is_err() {
-                continue;
-            }
-            let id = Directives::read(self.found.headers()).msg_id.unwrap_or_default();
-            if !id.is_empty() {
-                self.ids.insert(id, seq, window_ns, self.found.time_ns);
-            }
-            if seq == last_seq {
-                self.last_id = id.to_vec();
-            }
+        let is_recent =
+            |time_ns: i64| window_ns <= 0 || now_ns.saturating_sub(time_ns) <= window_ns;
+        self.last_id.clear();
+        if store.load(store.last_seq(), &mut self.found).is_ok() && is_recent(self.found.time_ns) {
+            self.last_id.extend_from_slice(message::id(self.found.headers()).unwrap_or_default());
         }
         // Run each task once, in case it became due while the stream was stopped.
         let config = &self.rules.config;

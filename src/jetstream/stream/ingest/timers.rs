@@ -162,9 +162,9 @@ impl Turn<'_> {
             self.run_schedules();
         }
         if ids {
-            let window_ns = self.rules.config.duplicate_window.0;
-            if let Some(next) = self.ingest.ids.forget(window_ns, now_ns) {
-                self.plan(Task::Ids, next);
+            match self.store.expire_ids(now_ns) {
+                Ok(next) => next.into_iter().for_each(|next| self.plan(Task::Ids, next)),
+                Err(e) => self.store_failed(e),
             }
         }
         if batches {

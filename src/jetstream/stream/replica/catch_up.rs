@@ -114,10 +114,11 @@ impl Replica {
         state: &EncodedStreamState,
         index: u64,
     ) -> bool {
+        let had = stream.state().last_seq;
         stream.follow_state(state);
-        if stream.state().last_seq < state.last_seq
-            && !self.catch_up(stream, group, state.last_seq, index).await
-        {
+        if stream.state().last_seq >= state.last_seq {
+            self.fetch_ids(stream, group, had).await;
+        } else if !self.catch_up(stream, group, (had, state.last_seq), index).await {
             return false;
         }
         let mut locked = stream.lock();
@@ -128,13 +129,13 @@ impl Replica {
         true
     }
 
-    /// Fetches the messages up to `last_seq`, from a leader that has applied index `min_applied`.
-    /// Blocks. Waits until they are here, and returns `false` if the stream leaves its group before.
+    /// Fetches the messages up to `last_seq`, and the ids after `had`, from a leader that has applied index
+    /// `min_applied`. Blocks. Waits until they are here, and returns `false` if the stream leaves its group before.
     pub(super) async fn catch_up(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
-        last_seq: u64,
+        (had, last_seq): (u64, u64),
         min_applied: u64,
     ) -> bool {
         let is_complete = || !self.is_damaged() && stream.state().last_seq >= last_seq;
@@ -200,6 +201,9 @@ impl Replica {
             }
         }
         sync_full_blocks(false);
+        if is_complete() {
+            self.fetch_ids(stream, group, had).await;
+        }
         // No log has these messages, and a move may remove their other copies next.
         let is_saved = is_complete() && self.save().inspect_err(|e| stream.write_failed(e)).is_ok();
         self.lifecycle.apply_for(group, Transition::EndCatchUp);

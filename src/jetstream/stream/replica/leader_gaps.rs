@@ -95,6 +95,29 @@ impl Replica {
 
     /// The sequences from the leader's first message to its last.
     pub(super) async fn seqs_of_leader(&self, group: &Arc<Group>) -> Option<Range<u64>> {
+        let held = |leader: &str, answer: &[u8]| {
+            let info = json::parse(answer).ok()?;
+            // Followers without a leader answer, too, and so may a deleted stream of this name.
+            let name = info["cluster"]["raft_group"].as_str();
+            if info["cluster"]["leader"] != leader
+                || name.is_some_and(|name| name != self.assignment().group.name)
+            {
+                return None;
+            }
+            let end = info["state"]["last_seq"].as_u64()?.checked_add(1)?;
+            Some(info["state"]["first_seq"].as_u64()?.clamp(1, end)..end)
+        };
+        self.ask_leader(group, b"", held).await
+    }
+
+    /// Sends an info request until `read` accepts an answer, which it gets with the leader's name. Gives
+    /// up when the leader changes or is silent.
+    pub(super) async fn ask_leader<T>(
+        &self,
+        group: &Arc<Group>,
+        request: &[u8],
+        read: impl Fn(&str, &[u8]) -> Option<T>,
+    ) -> Option<T> {
         let (node, asked) = (self.node()?, leadership(group));
         let (leader, clock) = (node.peers().name(asked.0?)?, node.ctx.hub.env.clock());
         let (inbox, began) = (node.inbox("R"), clock.now());
@@ -105,18 +128,12 @@ impl Replica {
         {
             // A leader that is not ready ignores requests.
             if clock.now() >= asks_at {
-                node.send(self.info_subject().as_bytes(), inbox.as_bytes(), b"");
+                node.send(self.info_subject().as_bytes(), inbox.as_bytes(), request);
                 asks_at = clock.now().after(AGAIN);
             }
             let Some(answer) = answers.next(POLL).await else { continue };
-            let info = json::parse(&answer.payload).ok()?;
-            // Followers without a leader answer, too, and so may a deleted stream of this name.
-            let name = info["cluster"]["raft_group"].as_str();
-            if info["cluster"]["leader"] == leader.as_str()
-                && name.is_none_or(|name| name == self.assignment().group.name)
-            {
-                let end = info["state"]["last_seq"].as_u64()?.checked_add(1)?;
-                return Some(info["state"]["first_seq"].as_u64()?.clamp(1, end)..end);
+            if let Some(accepted) = read(&leader, &answer.payload) {
+                return Some(accepted);
             }
         }
         None

@@ -11,6 +11,7 @@
 //! | `reopened.rs` | which messages were published since the replica was opened |
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
 //! | `feed.rs` | serving those messages |
+//! | `missed_ids.rs` | fetching the ids of those that are gone |
 //! | `leader_gaps.rs` | asking which messages the leader does not have |
 //! | `surplus.rs` | removing those messages before this replica leads |
 //! | `backlogs.rs` | removing the messages of deleted consumers later |
@@ -30,6 +31,7 @@ mod feed;
 mod known_consumers;
 mod leader_gaps;
 mod leftovers;
+mod missed_ids;
 mod only_copy;
 mod owner;
 mod questions;

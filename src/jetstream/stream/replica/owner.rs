@@ -116,8 +116,9 @@ impl Replica {
                 };
                 sent.recv().await;
                 if let Applied::Missing { last_seq, index, .. } = applied {
-                    self.opened.note_missing(stream.state().last_seq, last_seq);
-                    if !self.catch_up(&stream, &own, last_seq, index - 1).await {
+                    let had = stream.state().last_seq;
+                    self.opened.note_missing(had, last_seq);
+                    if !self.catch_up(&stream, &own, (had, last_seq), index - 1).await {
                         return ApplyResult::Stopped;
                     }
                 }

@@ -1,6 +1,7 @@
 //! Answers other servers' requests for a stream's information and for catch-ups.
 
 use super::Replica;
+use super::missed_ids::IdsRequest;
 use crate::base::json;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Posts, Service, Subscription};
@@ -41,6 +42,12 @@ impl Replica {
         };
         if let Ok(announcement) = json::from_slice_exactly(request) {
             return self.take_announcement(node, announcement, question, to);
+        }
+        if let Ok(request) = json::from_slice_exactly::<IdsRequest>(request) {
+            if self.leads() {
+                node.send(&to, b"", &request.answer(&stream));
+            }
+            return;
         }
         let request = json::parse(request).unwrap_or_default();
         // An upstream leader asks every replica for its state before it hands a moving stream over.

@@ -261,6 +261,6 @@ impl Replica {
              what is left instead, remove {MARK} from the stream's folder and restart"
         ));
         self.opened.note_undated_after(0);
-        self.catch_up(stream, group, stream.applied_seq(), group.status().applied).await
+        self.catch_up(stream, group, (0, stream.applied_seq()), group.status().applied).await
     }
 }

@@ -219,13 +219,14 @@ impl FileStore {
         Ok(())
     }
 
-    /// Saves the position in each source, if a block's records may be all that tells it. Call it
-    /// before records leave that block's file.
-    pub(super) fn keep_sources(&mut self, at: usize) -> Result<(), StoreError> {
-        if self.blocks.get(at).is_some_and(|block| block.last.0 >= self.sources_saved) {
+    /// Saves the message ids and the position in each source, if a block's records may be all that
+    /// tells them. Call it before records leave that block's file.
+    pub(super) fn keep_derived(&mut self, at: usize) -> Result<(), StoreError> {
+        let Some(last_seq) = self.blocks.get(at).map(|block| block.last.0) else { return Ok(()) };
+        if last_seq >= self.sources_saved {
             self.save_sources()?;
         }
-        Ok(())
+        self.keep_ids(last_seq)
     }
 
     /// Durably writes the position in each source.
@@ -382,7 +383,7 @@ impl FileStore {
         Ok(fs.sync_dir(&self.dir)?)
     }
 
-    fn sealed(&self, content: Vec<u8>) -> Vec<u8> {
+    pub(super) fn sealed(&self, content: Vec<u8>) -> Vec<u8> {
         match &self.key {
             Some(key) => key.seal(&content, &mut |buf| self.disk.env.entropy(buf)),
             None => content,

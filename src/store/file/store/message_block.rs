@@ -540,6 +540,20 @@ impl MessageBlock {
         Ok(self.body.read_all(disk)?)
     }
 
+    /// Visits the intact records of messages, removed ones too.
+    pub fn for_each_message_record(
+        &mut self,
+        disk: &mut Disk,
+        mut visit: impl FnMut(Record<'_>),
+    ) -> Result<(), StoreError> {
+        block::scan(&self.records(disk)?, &self.hash, |_, record| {
+            if record.kind == Kind::Message {
+                visit(record);
+            }
+        });
+        Ok(())
+    }
+
     /// The hash of the last record.
     pub fn last_hash(&mut self, disk: &Disk) -> Result<[u8; HASH_LEN], StoreError> {
         Ok(self.body.last_hash(disk)?)

@@ -6,6 +6,7 @@
 //! | [`append`] | stores messages, begins blocks, writes and syncs |
 //! | [`remove`] | removes single messages and whole blocks |
 //! | [`purge`] | removes many messages: purge, compact, truncate |
+//! | [`id_log`] | keeps message ids over a restart |
 //! | [`limits`] | enforces limits and expires messages |
 //! | [`find`] | finds the next and the last message that match a filter |
 //! | [`freeze`] | holds the messages as they are at one moment, for a snapshot |
@@ -41,8 +42,8 @@
 //!   tombstone, written when anything else is removed.
 //! - A tombstone is dropped only after the record that it deletes is durably gone.
 //! - A block is removed only after a later sequence is durable in another block.
-//! - Recovery reads the position in each source from records, those of removed messages too. A
-//!   record therefore leaves its file only after `sources.db` covers it.
+//! - Recovery reads message ids and the position in each source from records, those of removed
+//!   messages too. A record therefore leaves its file only after `ids.log` and `sources.db` cover it.
 
 mod append;
 mod body;
@@ -56,6 +57,9 @@ mod find;
 mod folder;
 mod freeze;
 mod holes;
+mod id_log;
+#[cfg(test)]
+mod id_log_tests;
 mod limits;
 mod maintain;
 mod message_block;
@@ -86,6 +90,7 @@ use crate::base::Mono;
 use crate::ds::expiries::Expiries;
 use crate::model::StreamConfig;
 use crate::model::Time;
+use crate::store::ids::Ids;
 use crate::store::proposals::Proposals;
 use crate::store::schedules::Schedules;
 use crate::store::sources::Sources;
@@ -129,6 +134,8 @@ pub struct FileStore {
     sources: Sources,
     /// `sources.db` is known to cover the messages below this sequence.
     sources_saved: u64,
+    ids: Ids,
+    id_log: id_log::IdLog,
     effects: Effects,
     /// While limits are deferred, the subjects that got messages.
     deferred: Option<Vec<Box<[u8]>>>,

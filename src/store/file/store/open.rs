@@ -252,6 +252,8 @@ impl FileStore {
             schedules: config.allow_msg_schedules.then(Schedules::new),
             sources: Sources::default(),
             sources_saved: 0,
+            ids: Default::default(),
+            id_log: Default::default(),
             effects: Effects::default(),
             deferred: None,
             indexed: true,
@@ -280,6 +282,7 @@ impl FileStore {
         store.take_blocks(blocks, index != IndexUse::Sound)?;
         store.resume_sweeps(now_ns);
         store.recover_derived(now_ns)?;
+        store.recover_ids(now_ns)?;
         if let Some(last_seq) = store.unfinished_batch() {
             store.truncate(last_seq, now_ns)?;
         }

@@ -34,8 +34,9 @@ impl FileStore {
             return Err(StoreError::SequenceMismatch);
         }
         self.flush_last()?;
-        // The messages may be the only record of how far the sources were read.
+        // The messages may be the only record of their ids, and of how far the sources were read.
         self.save_sources()?;
+        self.keep_ids(last_seq)?;
         self.empty((last_seq, self.totals.last_ns))?;
         Ok(purged)
     }
@@ -244,7 +245,7 @@ impl FileStore {
     pub(super) fn rewrite_block(&mut self, at: usize) -> Result<(), StoreError> {
         let needed = self.needed_tombstones(at)?;
         self.drop_index()?;
-        self.keep_sources(at)?;
+        self.keep_derived(at)?;
         self.explain_gaps(at)?;
         // The file may be the only place that holds the block's last sequences.
         self.secure_last_seq(at)?;

@@ -313,7 +313,7 @@ impl FileStore {
     /// Removes a block with all its content.
     pub(super) fn drop_block(&mut self, at: usize) -> Result<(), StoreError> {
         self.drop_index()?;
-        self.keep_sources(at)?;
+        self.keep_derived(at)?;
         self.secure_last_seq(at)?;
         if let Some(block) = self.blocks.remove(at) {
             self.disk.remove_block(block.index)?;
@@ -386,7 +386,7 @@ impl FileStore {
             self.promise_sweep(at, SOON)?;
         } else {
             self.drop_index()?;
-            self.keep_sources(at)?;
+            self.keep_derived(at)?;
             self.flush_last()?;
         }
         let index = self.blocks.get(at).map(|block| block.index);

@@ -4,7 +4,8 @@ use super::super::record::message_len;
 use super::FileStore;
 use super::remove::RemovalReason;
 use super::sweep::SOON;
-use crate::model::{SimpleState, StorageType, StreamConfig, StreamState};
+use crate::model::{RetentionPolicy, SimpleState, StorageType, StreamConfig, StreamState};
+use crate::store::ids::{Ids, KnownId};
 use crate::store::lookahead::Lookahead;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
@@ -259,6 +260,7 @@ impl StreamStore for FileStore {
     }
 
     fn truncate(&mut self, seq: u64, now_ns: i64) -> Result<(), StoreError> {
+        self.writing(|store| store.truncate_ids(seq))?;
         self.writing(|store| match seq {
             0 => store.reset(now_ns),
             seq if seq >= store.totals.last_seq => Ok(()),
@@ -425,6 +427,23 @@ impl StreamStore for FileStore {
         }
     }
 
+    fn ids(&self) -> &Ids {
+        &self.ids
+    }
+
+    fn note_id(&mut self, id: &[u8], time_ns: i64) {
+        self.ids.insert(id, self.totals.last_seq, self.config.duplicate_window.0, time_ns);
+    }
+
+    fn adopt_ids(&mut self, ids: Vec<KnownId>) -> Result<(), StoreError> {
+        self.ids.merge(ids.into_iter().filter(|known| known.seq <= self.totals.last_seq));
+        self.writing(Self::rewrite_ids)
+    }
+
+    fn expire_ids(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
+        self.writing(|store| store.expire_ids_at(now_ns))
+    }
+
     fn schedules(&mut self) -> Option<&mut Schedules> {
         self.schedules.as_mut()
     }
@@ -439,7 +458,13 @@ impl StreamStore for FileStore {
         if self.closed {
             return Ok(());
         }
-        let written = self.writing(Self::write_state);
+        let written = self.writing(|store| {
+            // A message that no consumer wanted has left no record with its id.
+            if store.config.retention == RetentionPolicy::Interest {
+                store.keep_ids(u64::MAX)?;
+            }
+            store.write_state()
+        });
         self.folder.leave();
         self.closed = true;
         self.blocks.clear();

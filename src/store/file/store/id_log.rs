@@ -1,0 +1,164 @@
+//! Keeps the ids within the duplicate window over a restart.
+//!
+//! A start reads them from the records, those of removed messages too. Before a record leaves its
+//! file, its id goes to `ids.log`. A stream whose messages outlast the window never writes one.
+//!
+//! ```text
+//! record: uvarint length | ids, sealed like meta.inf | hash
+//! ```
+
+use super::super::hash::{HASH_LEN, KeyedHash};
+use super::super::{files, layout};
+use super::disk::{FILE_MODE, gone};
+use super::{FileStore, OpenError};
+use crate::base::codec::{Cursor, put_bytes};
+use crate::base::fs::OpenMode;
+use crate::base::long_step;
+use crate::store::ids::KnownId;
+use crate::store::message;
+use crate::store::stream::StoreError;
+
+/// The file is written anew when it is this many times as long as the ids in the window,
+const LEN_FACTOR: u64 = 4;
+/// and longer than this.
+const LEN_MIN: u64 = 256 << 10;
+
+/// What `ids.log` holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct IdLog {
+    /// Its length; 0 if there is no such file.
+    len: u64,
+    /// It has the ids up to this sequence.
+    last_seq: u64,
+}
+
+impl FileStore {
+    /// Saves the ids, if one may be nowhere but in a record up to `seq`.
+    pub(super) fn keep_ids(&mut self, seq: u64) -> Result<(), StoreError> {
+        if self.ids.after(self.id_log.last_seq).next().is_none_or(|first| first.seq > seq) {
+            return Ok(());
+        }
+        let needed = (self.ids.after(0).len() * KnownId::LEN) as u64;
+        if self.id_log.len == 0 || self.id_log.len > LEN_MIN.max(LEN_FACTOR * needed) {
+            return self.rewrite_ids();
+        }
+        let Some((record, last_seq)) = self.ids_record(self.id_log.last_seq)? else {
+            return Ok(());
+        };
+        let mode = OpenMode { write: true, create: true, mode: FILE_MODE, ..OpenMode::default() };
+        let file = self.disk.env.fs().open(&self.dir.join(layout::IDS), mode)?;
+        file.write_at(&record, self.id_log.len)?;
+        file.sync_data()?;
+        self.id_log = IdLog { len: self.id_log.len + record.len() as u64, last_seq };
+        Ok(())
+    }
+
+    /// Durably replaces the file by the ids that are known now.
+    pub(super) fn rewrite_ids(&mut self) -> Result<(), StoreError> {
+        let path = self.dir.join(layout::IDS);
+        if let Some((record, last_seq)) = self.ids_record(0)? {
+            self.replace(&path, &record)?;
+            self.id_log = IdLog { len: record.len() as u64, last_seq };
+        } else if self.id_log.len > 0 {
+            gone(self.disk.env.fs().remove_file(&path))?;
+            self.disk.env.fs().sync_dir(&self.dir)?;
+            self.id_log = IdLog::default();
+        }
+        Ok(())
+    }
+
+    /// The record of the ids after `seq`, and the last of their sequences. A full disk gets none,
+    /// since removals are what makes room.
+    fn ids_record(&mut self, seq: u64) -> Result<Option<(Vec<u8>, u64)>, StoreError> {
+        let len = self.ids.after(seq).len() * KnownId::LEN;
+        if len == 0 || !self.disk.env.space().has_room_for(len as u64) {
+            return Ok(None);
+        }
+        // The id of a message that a power cut takes would turn its retry away.
+        self.sync_now()?;
+        long_step::count(len / long_step::BYTES_PER_UNIT);
+        let (mut body, mut last_seq) = (Vec::with_capacity(len), seq);
+        for known in self.ids.after(seq) {
+            known.encode(&mut body);
+            last_seq = known.seq;
+        }
+        let (body, mut record) = (self.sealed(body), Vec::new());
+        put_bytes(&mut record, &body);
+        record.extend_from_slice(&KeyedHash::named(layout::IDS).sum(&[&body]));
+        Ok(Some((record, last_seq)))
+    }
+
+    /// Forgets the ids after `seq`, before these sequences are used again.
+    pub(super) fn truncate_ids(&mut self, seq: u64) -> Result<(), StoreError> {
+        self.ids.truncate(seq);
+        if self.id_log.last_seq > seq { self.rewrite_ids() } else { Ok(()) }
+    }
+
+    /// See [`crate::store::stream::StreamStore::expire_ids`].
+    pub(super) fn expire_ids_at(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
+        let next = self.ids.forget(self.config.duplicate_window.0, now_ns);
+        if next.is_none() {
+            self.rewrite_ids()?;
+        }
+        Ok(next)
+    }
+
+    /// Reads the ids from `ids.log` and from later records.
+    pub(super) fn recover_ids(&mut self, now_ns: i64) -> Result<(), OpenError> {
+        let (mut found, is_sound) = self.read_id_log()?;
+        let (saved, last_seq) = (self.id_log.last_seq, self.totals.last_seq);
+        let since_ns = now_ns.saturating_sub(self.config.duplicate_window.0);
+        let mut has_unplaced = false;
+        let is_recent = self.config.duplicate_window.0 > 0 && self.totals.last_ns > since_ns;
+        let count = if is_recent { self.blocks.len() } else { 0 };
+        for (at, block) in self.blocks.iter_mut().enumerate().take(count) {
+            // An empty block loses its sequences and times on restart, so it is always read.
+            if block.messages > 0 && (block.last.0 <= saved || block.last.1 <= since_ns) {
+                continue;
+            }
+            let before = found.len();
+            block.for_each_message_record(&mut self.disk, |record| {
+                if record.seq > saved
+                    && let Some(id) = message::id(record.headers)
+                {
+                    found.push(KnownId::new(id, record.seq, record.time_ns));
+                }
+            })?;
+            has_unplaced |= found[before..].iter().any(|known| known.seq > block.last.0);
+            if at + 1 < count {
+                block.release(&mut self.disk);
+            }
+        }
+        let counts = |known: &KnownId| known.time_ns > since_ns && known.seq <= last_seq;
+        self.ids.merge(found.into_iter().filter(counts));
+        if !is_sound || saved > last_seq || has_unplaced {
+            self.rewrite_ids()?;
+        }
+        Ok(())
+    }
+
+    /// The ids in the file up to the first record that is torn, damaged or under another key, and
+    /// whether those are all.
+    fn read_id_log(&mut self) -> Result<(Vec<KnownId>, bool), OpenError> {
+        let file = files::read_if_there(self.disk.env.fs(), &self.dir.join(layout::IDS))?;
+        let file = file.unwrap_or_default();
+        let (mut cursor, mut found) = (Cursor::new(&file), Vec::new());
+        let next = |cursor: &mut Cursor<'_>| {
+            let (body, sum) = (cursor.prefixed()?, cursor.array::<HASH_LEN>()?);
+            match &self.key {
+                _ if sum != KeyedHash::named(layout::IDS).sum(&[body]) => None,
+                Some(key) => key.unseal(body).ok(),
+                None => Some(body.to_vec()),
+            }
+        };
+        let mut is_sound = true;
+        while is_sound && !cursor.is_empty() {
+            let body = next(&mut cursor);
+            is_sound = body.is_some();
+            found.extend(KnownId::decode_all(&body.unwrap_or_default()));
+        }
+        let last_seq = found.last().map_or(0, |known| known.seq);
+        self.id_log = IdLog { len: file.len() as u64, last_seq };
+        Ok((found, is_sound))
+    }
+}
