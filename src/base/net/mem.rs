@@ -3,6 +3,7 @@
 
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
+use crate::base::tasks;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -42,6 +43,12 @@ fn local(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
+/// Wakes the other end, which must not depend on this worker any more than that of a socket does.
+fn wake(peer: Waker) {
+    tasks::note_woken();
+    peer.wake();
+}
+
 impl MemNet {
     fn ephemeral(ports: &mut Ports) -> u16 {
         let port = ports.next_port;
@@ -73,9 +80,7 @@ impl MemNet {
             return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
         }
         backlog.waiting.push_back((theirs, from));
-        if let Some(waker) = backlog.waker.take() {
-            waker.wake();
-        }
+        backlog.waker.take().into_iter().for_each(wake);
         Ok(ours)
     }
 }
@@ -141,7 +146,7 @@ impl Pipe {
         state.closed = true;
         let (reader, writer) = (state.reader.take(), state.writer.take());
         drop(state);
-        reader.into_iter().chain(writer).for_each(Waker::wake);
+        reader.into_iter().chain(writer).for_each(wake);
     }
 }
 
@@ -179,7 +184,7 @@ impl MemStream {
         }
         let writer = state.writer.take();
         drop(state);
-        writer.into_iter().for_each(Waker::wake);
+        writer.into_iter().for_each(wake);
         Poll::Ready(Ok(n))
     }
 
@@ -205,7 +210,7 @@ impl MemStream {
         }
         let reader = state.reader.take();
         drop(state);
-        reader.into_iter().for_each(Waker::wake);
+        reader.into_iter().for_each(wake);
         Ok(written)
     }
 
