@@ -190,7 +190,8 @@ mod tests {
     fn the_encoding_stays() {
         let mut bytes = Vec::new();
         KnownId::new(b"a", 2, 3).encode(&mut bytes);
-        assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "GOLDEN");
+        let hex = "a81d3aabbe4ce9f408e50817b7af200402000000000000000300000000000000";
+        assert_eq!(data_encoding::HEXLOWER.encode(&bytes), hex);
         assert!(KnownId::decode_all(&bytes).eq([KnownId::new(b"a", 2, 3)]));
         assert_eq!(KnownId::decode_all(&bytes[..KnownId::LEN - 1]).count(), 0);
     }
