@@ -81,20 +81,23 @@ fn a_connection_that_was_stuck_publishes_nothing_after_its_successor() {
         let away = cluster.retain(1).await;
         let (at, other) = ((away + 1) % 3, (away + 2) % 3);
         cluster.device(other, 0).await;
-        let old = cluster.device(at, 0).await;
+        let old = cluster.client.env().net().connect(&format!("n{at}"), 1883).await.unwrap();
+        let with_will = b"\x10\x16\0\x04MQTT\x04\x06\0\0\0\x01d\0\x01u\0\x04will";
+        assert_eq!(cluster.answers(&old, with_will).await, CONNACK);
         let watcher = cluster.client.env().net().connect(&format!("n{at}"), 4222).await.unwrap();
         cluster.answers(&watcher, b"CONNECT {}\r\nSUB u 1\r\nPING\r\n").await;
         cluster.servers[away].0.set_paused(true);
         cluster.world.sleep(SETTLE).await;
-        // The subscription waits for the retained messages, and the message behind it.
+        // The subscription waits for the retained messages, and so do the message behind it and the will.
         old.write_all(&[SUBSCRIBE, b"\x30\x06\0\x01uold"].concat()).await.unwrap();
         cluster.world.sleep(100 * MILLI).await;
         let new = cluster.device(other, 0).await;
         new.write_all(b"\x30\x06\0\x01unew").await.unwrap();
+        let seen = nats::messages(&cluster.answers(&watcher, b"").await);
+        assert_eq!(seen.last().unwrap().body, b"new");
         cluster.servers[away].0.set_paused(false);
         cluster.world.sleep(SETTLE).await;
-        let seen = nats::messages(&cluster.answers(&watcher, b"PING\r\n").await);
-        assert_eq!(seen.last().unwrap().body, b"new");
+        assert_eq!(cluster.answers(&watcher, b"PING\r\n").await, b"PONG\r\n");
     });
 }
 

@@ -30,7 +30,11 @@ pub(in crate::mqtt) enum Then {
     Acknowledge(Box<[u8]>),
     /// The message is a retained one. A failure is logged, and told in the PUBACK with this
     /// identifier, unless that is 0.
-    Retained(Storing, u16),
+    Retained {
+        storing: Storing,
+        qos: u8,
+        identifier: u16,
+    },
 }
 
 /// Consecutive stored messages of one client, whose answers leave in one write.
@@ -110,7 +114,7 @@ impl Api {
             Err(e) if e.is_repeated() => Kept::Before,
             Err(_) => Kept::Not,
         };
-        if let (Kept::At(seq), Then::Retained(storing, _)) = (kept, &then) {
+        if let (Kept::At(seq), Then::Retained { storing, .. }) = (kept, &then) {
             storing.stored_at(seq);
         }
         let failure = outcome.err().filter(|_| kept == Kept::Not);
@@ -127,7 +131,7 @@ impl Api {
         let mut reason = Reason::SUCCESS;
         match (&failure, &then) {
             (None, _) => {}
-            (Some(e), Then::Retained(storing, identifier)) => {
+            (Some(e), Then::Retained { storing, qos, identifier }) => {
                 client.log_error(
                     &self.account,
                     &format!(
@@ -136,6 +140,11 @@ impl Api {
                     ),
                 );
                 client.refuse_withheld(*identifier, Reason::QUOTA);
+                // A client that cannot be told gets no ack, and so sends the message again.
+                let is_told = *identifier != 0 && client.peer().version == Version::V5;
+                if *qos > 0 && !is_told && e.is_temporary() {
+                    client.endpoint.close(CloseReason::ProtocolViolation);
+                }
             }
             (Some(e), Then::Answer(_) | Then::Receive(_))
                 if client.peer().version == Version::V5 =>
@@ -150,7 +159,7 @@ impl Api {
         match then {
             Then::Answer(_) | Then::Receive(_) if !is_open => {}
             _ if failure.is_some() && !reason.is_error() => {}
-            Then::Nothing | Then::Retained(..) => {}
+            Then::Nothing | Then::Retained { .. } => {}
             Then::Answer(ack) => settled.answers.push(ack.because(reason)),
             Then::Receive(identifier) => {
                 if kept == Kept::Before {

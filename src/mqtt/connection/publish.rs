@@ -367,7 +367,7 @@ impl Connection {
         }
         let mut storing = storing.unwrap_or_else(|| link.sessions.retained.backlog.begin());
         storing.subject = String::from_utf8_lossy(&subject).into();
-        let then = Then::Retained(storing, identifier);
+        let then = Then::Retained { storing, qos: message.qos, identifier };
         let stored = Stored { client: self.client.clone(), then };
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
     }
