@@ -198,6 +198,7 @@ impl Connection {
             let answers: Vec<_> = consumers.into_iter().map(ask).collect();
             let answers = all(answers).await.into_iter().filter_map(Result::transpose);
             let pending = answers.collect::<Result<Vec<_>, _>>()?;
+            self.client.deliver_now(|delivery| delivery.outbox.drop_outdated());
             if pending.is_empty() {
                 break;
             }
@@ -239,7 +240,8 @@ impl Connection {
         let covered = info.as_ref().map(|info| info.delivered.consumer_seq).max(lost);
         let mut state = session.lock();
         if let Some(covered) = covered.filter(|_| state.is_held_by(&self.client)) {
-            state.outbox.recalled(name, covered);
+            let ack_floor = info.as_ref().map_or(0, |info| info.ack_floor.stream_seq);
+            state.outbox.recalled(name, covered, ack_floor);
         }
         Ok(info.filter(|info| info.num_ack_pending > 0).map(|info| Pending {
             stream,

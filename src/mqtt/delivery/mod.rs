@@ -220,6 +220,9 @@ impl Delivery<'_> {
         }
         let delivered = delivered?;
         if !is_shared {
+            if self.outbox.is_outdated(consumer, delivered.consumer_seq, delivered.seq) {
+                return None;
+            }
             self.outbox.follow(consumer, delivered.consumer_seq);
         }
         let subject = arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?;

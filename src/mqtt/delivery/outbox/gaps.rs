@@ -1,9 +1,11 @@
-//! Notices deliveries that a consumer has lost, as with its leader or a route.
+//! Notices deliveries that a consumer has lost, as with its leader or a route, and those that are late.
 //!
 //! A consumer numbers its deliveries, so a later one shows the gap. From that one on, messages wait
-//! until the connection has recalled the lost ones.
+//! until the connection has recalled the lost ones. A route that was cut may still bring those, after
+//! the client has acked their repeats, here or on another server.
 
-use super::Outbox;
+use super::{Body, Entry, Outbox};
+use std::sync::Arc;
 
 /// How far a consumer's deliveries have come, in its own sequence.
 #[derive(Clone, Copy, Debug, Default)]
@@ -11,6 +13,8 @@ pub(super) struct Followed {
     last: u64,
     /// The last one that has neither come nor been recalled; 0 if there is none.
     lost: u64,
+    /// The stream sequence up to which it had all acks at the last recall.
+    ack_floor: u64,
 }
 
 impl Outbox {
@@ -27,6 +31,28 @@ impl Outbox {
         if has_skipped {
             let tables = self.tables.get_or_insert_default();
             tables.gap.get_or_insert(tables.next);
+        }
+    }
+
+    /// Whether a delivery is a late one of a message that the client has acked.
+    #[inline]
+    pub(crate) fn is_outdated(&self, consumer: &Arc<str>, consumer_seq: u64, seq: u64) -> bool {
+        self.followed.get(&**consumer).is_some_and(|followed| {
+            consumer_seq <= followed.last
+                && (seq <= followed.ack_floor || self.has_completed(&(consumer.clone(), seq)))
+        })
+    }
+
+    /// Removes such deliveries that came before their consumers' answers to a recall.
+    pub(crate) fn drop_outdated(&mut self) {
+        let Some(tables) = &mut self.tables else { return };
+        let is_outdated = |entry: &Entry| {
+            let Some((consumer, seq)) = entry.key() else { return false };
+            !matches!(entry.body, Body::Absent | Body::Sent)
+                && self.followed.get(&**consumer).is_some_and(|it| *seq <= it.ack_floor)
+        };
+        for number in tables.numbers(is_outdated) {
+            tables.remove(number);
         }
     }
 
@@ -47,10 +73,10 @@ impl Outbox {
     }
 
     /// Notes that a consumer repeats what it has delivered up to this consumer sequence.
-    pub(crate) fn recalled(&mut self, consumer: &str, consumer_seq: u64) {
+    pub(crate) fn recalled(&mut self, consumer: &str, consumer_seq: u64, ack_floor: u64) {
         if consumer_seq > 0 {
             self.update(consumer, |followed| {
-                followed.last = followed.last.max(consumer_seq);
+                (followed.last, followed.ack_floor) = (followed.last.max(consumer_seq), ack_floor);
                 if followed.lost <= consumer_seq {
                     followed.lost = 0;
                 }

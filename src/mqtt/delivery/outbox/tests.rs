@@ -206,16 +206,45 @@ fn messages_behind_lost_deliveries_wait_for_those() {
     arrive(&mut outbox, &mut model, 1, 0, false);
     arrive(&mut outbox, &mut model, 4, 3, false);
     assert_eq!(outbox.lost("consumer"), Some(3));
-    outbox.recalled("consumer", 4);
+    outbox.recalled("consumer", 4, 0);
     // The first of the two repeated deliveries is lost, too.
     arrive(&mut outbox, &mut model, 6, 2, true);
     outbox.close_gap();
     assert_eq!((outbox.has_gap(), model.unacked.len()), (true, 1));
-    outbox.recalled("consumer", 6);
+    outbox.recalled("consumer", 6, 0);
     arrive(&mut outbox, &mut model, 7, 1, true);
     outbox.close_gap();
     outbox.pump(&mut model);
     assert_eq!((outbox.has_gap(), model.unacked.len()), (false, 4));
+}
+
+#[test]
+fn late_deliveries_of_acked_messages_are_not_sent() {
+    let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
+    let name: Arc<str> = "c".into();
+    let arrive = |outbox: &mut Outbox, sink: &mut Recorder, consumer_seq, seq| {
+        if !outbox.is_outdated(&name, consumer_seq, seq) {
+            outbox.follow(&name, consumer_seq);
+            let message = Outgoing { qos: 2, ..Outgoing::default() };
+            outbox.delivered((name.clone(), seq), b"ack", false, message, sink);
+        }
+    };
+    // Another server has completed 1 and 2. One comes before the consumer's answer, and one after it.
+    outbox.pause_for_recall();
+    arrive(&mut outbox, &mut sink, 1, 1);
+    outbox.recalled(&name, 5, 2);
+    outbox.drop_outdated();
+    arrive(&mut outbox, &mut sink, 2, 2);
+    arrive(&mut outbox, &mut sink, 6, 3);
+    outbox.restart(&mut sink);
+    outbox.pump(&mut sink);
+    let [identifier] = sink.identifiers[..] else { panic!("sent: {:?}", sink.identifiers) };
+    // This one completes 3.
+    assert!(outbox.received(identifier, &mut sink).is_some());
+    outbox.completed(identifier, &mut sink);
+    arrive(&mut outbox, &mut sink, 3, 3);
+    outbox.pump(&mut sink);
+    assert_eq!((sink.identifiers.len(), outbox.has_gap()), (1, false));
 }
 
 #[test]
