@@ -218,33 +218,48 @@ fn messages_behind_lost_deliveries_wait_for_those() {
     assert_eq!((outbox.has_gap(), model.unacked.len()), (false, 4));
 }
 
+/// Hands over a delivery with QoS 2 of the consumer `c`, as a connection does.
+fn arrive_exactly_once(outbox: &mut Outbox, sink: &mut Recorder, consumer_seq: u64, seq: u64) {
+    let name: Arc<str> = "c".into();
+    if !outbox.is_outdated(&name, consumer_seq, seq) {
+        outbox.follow(&name, consumer_seq);
+        let message = Outgoing { qos: 2, ..Outgoing::default() };
+        outbox.delivered((name, seq), b"ack", false, message, sink);
+    }
+}
+
 #[test]
 fn late_deliveries_of_acked_messages_are_not_sent() {
     let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
-    let name: Arc<str> = "c".into();
-    let arrive = |outbox: &mut Outbox, sink: &mut Recorder, consumer_seq, seq| {
-        if !outbox.is_outdated(&name, consumer_seq, seq) {
-            outbox.follow(&name, consumer_seq);
-            let message = Outgoing { qos: 2, ..Outgoing::default() };
-            outbox.delivered((name.clone(), seq), b"ack", false, message, sink);
-        }
-    };
     // Another server has completed 1 and 2. One comes before the consumer's answer, and one after it.
     outbox.pause_for_recall();
-    arrive(&mut outbox, &mut sink, 1, 1);
-    outbox.recalled(&name, 5, 2);
+    arrive_exactly_once(&mut outbox, &mut sink, 1, 1);
+    outbox.recalled("c", 5, 2);
     outbox.drop_outdated();
-    arrive(&mut outbox, &mut sink, 2, 2);
-    arrive(&mut outbox, &mut sink, 6, 3);
+    arrive_exactly_once(&mut outbox, &mut sink, 2, 2);
+    arrive_exactly_once(&mut outbox, &mut sink, 6, 3);
     outbox.restart(&mut sink);
     outbox.pump(&mut sink);
     let [identifier] = sink.identifiers[..] else { panic!("sent: {:?}", sink.identifiers) };
     // This one completes 3.
     assert!(outbox.received(identifier, &mut sink).is_some());
     outbox.completed(identifier, &mut sink);
-    arrive(&mut outbox, &mut sink, 3, 3);
+    arrive_exactly_once(&mut outbox, &mut sink, 3, 3);
     outbox.pump(&mut sink);
     assert_eq!((sink.identifiers.len(), outbox.has_gap()), (1, false));
+}
+
+#[test]
+#[should_panic(expected = "it is sent twice")]
+fn known_issue_a_late_delivery_above_the_ack_floor_is_sent() {
+    let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
+    // Another server has completed 2, but not 1.
+    outbox.pause_for_recall();
+    outbox.recalled("c", 4, 0);
+    outbox.restart(&mut sink);
+    arrive_exactly_once(&mut outbox, &mut sink, 2, 2);
+    outbox.pump(&mut sink);
+    assert!(sink.identifiers.is_empty(), "it is sent twice");
 }
 
 #[test]
