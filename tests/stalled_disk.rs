@@ -314,16 +314,22 @@ fn probes_are_answered_while_checks_of_streams_are_stuck() {
     });
 }
 
+/// Three servers. The last one has the disk of `env`.
+async fn start_cluster(env: &Env, raft_log: &str) -> Vec<Server> {
+    let mut servers = Vec::new();
+    for n in 1..=3 {
+        let env = if n == 3 { env.clone() } else { env.neighbour(Arc::new(MemFs::default())) };
+        let routes = [1, 2, 3].map(|n| format!("nats://127.0.0.1:600{n}")).join(", ");
+        let cluster =
+            format!("cluster {{ name: C, listen: 127.0.0.1:600{n}, routes: [{routes}] }}");
+        servers.push(start(&env, n, &format!("raft_log: {raft_log}"), &cluster).await);
+    }
+    servers
+}
+
 fn routes_go_on_and_the_leader_changes(raft_log: &'static str, has_memory: bool) {
     with_freezer(async move |env, freezer| {
-        let mut servers = Vec::new();
-        for n in 1..=3 {
-            let env = if n == 3 { env.clone() } else { env.neighbour(Arc::new(MemFs::default())) };
-            let routes = [1, 2, 3].map(|n| format!("nats://127.0.0.1:600{n}")).join(", ");
-            let cluster =
-                format!("cluster {{ name: C, listen: 127.0.0.1:600{n}, routes: [{routes}] }}");
-            servers.push(start(&env, n, &format!("raft_log: {raft_log}"), &cluster).await);
-        }
+        let servers = start_cluster(&env, raft_log).await;
         let (mut far, mut near) = (Client::connect(&env, 1).await, Client::connect(&env, 3).await);
         let streams = [
             ("LED", "file", "n3"),
@@ -377,4 +383,43 @@ fn routes_go_on_and_the_leader_changes_without_groups_in_memory() {
 #[test]
 fn routes_go_on_and_the_leader_changes_with_a_log_per_group() {
     routes_go_on_and_the_leader_changes("per_group", true);
+}
+
+#[test]
+fn a_meta_leader_that_is_replaced_denies_no_stream_of_its_successor() {
+    with_freezer(async move |env, freezer| {
+        let servers = start_cluster(&env, "shared").await;
+        let mut far = Client::connect(&env, 1).await;
+        let node = |at: usize| servers[at].jetstream().unwrap().cluster().unwrap().node.clone();
+        while !node(2).is_meta_leader() {
+            far.request("$JS.API.INFO", "").await;
+            for node in [node(0), node(1)].into_iter().filter(|node| node.is_meta_leader()) {
+                node.meta_group().unwrap().step_down(None);
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+
+        freezer.set(true);
+        // It gets stuck in opening the first stream, so its table never has the second.
+        far.add_stream("FIRST", "file", 3).await;
+        while !node(0).is_meta_leader() && !node(1).is_meta_leader() {
+            sleep(Duration::from_millis(20)).await;
+        }
+        far.add_stream("SECOND", "file", 3).await;
+        for _ in 0..20 {
+            let reply = far.ask("$JS.API.STREAM.INFO.SECOND", "").await;
+            // A second answer to an earlier request counts, too.
+            far.read(|operation| {
+                let Operation::Message(it) = operation else { return None };
+                assert!(!String::from_utf8_lossy(it.body).contains("stream not found"));
+                (it.subject == reply.as_bytes()).then_some(())
+            })
+            .await;
+        }
+
+        freezer.set(false);
+        for server in servers {
+            server.shutdown().await;
+        }
+    });
 }

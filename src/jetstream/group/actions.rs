@@ -11,6 +11,7 @@ use crate::raft::log::LogError;
 use crate::raft::wire::PeerId;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Bytes of entries that are sent to a follower at once when it catches up.
@@ -157,6 +158,7 @@ impl Group {
                 state.reads = Reads::default();
                 state.uncommitted.clear();
                 state.leader_since = leading.then_some(now_ns);
+                self.led_term.store(if leading { term } else { 0 }, Ordering::Release);
                 state.events.add(Event::Leader { leader, leading, term });
             }
             Action::LeaderAt(last) => {

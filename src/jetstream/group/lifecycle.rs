@@ -157,6 +157,12 @@ impl ReplicaLifecycle {
         self.leads.load(Ordering::Acquire)
     }
 
+    /// Whether it has lost its office, and has yet to learn that.
+    pub fn is_deposed(&self) -> bool {
+        let ReplicaState::Leading(term) = self.state() else { return false };
+        self.group().is_some_and(|group| !group.leads_in(term))
+    }
+
     /// Whether it still leads the group and term that `hand_over` ends.
     pub fn leads_until(&self, hand_over: &HandOver) -> bool {
         self.has(&hand_over.group) && self.state() == ReplicaState::Leading(hand_over.term)

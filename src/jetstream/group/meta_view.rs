@@ -53,7 +53,8 @@ impl Node {
 
     /// Whether this server leads the meta group.
     pub fn is_meta_leader(&self) -> bool {
-        self.meta.lock().proposed.is_some()
+        let term = self.meta.lock().proposed.as_ref().map(|proposed| proposed.term);
+        term.zip(self.meta_group()).is_some_and(|(term, group)| group.leads_in(term))
     }
 
     /// Whether this server has a meta leader, has caught up and has applied its whole log.

@@ -144,6 +144,8 @@ pub struct Group {
     ceded: Mutex<Option<Arc<CededTerm>>>,
     /// The end of the meta log when it first heard the successor; see [`Group::respond_for_successor`].
     ceded_meta_index: AtomicU64,
+    /// See [`Group::leads_in`]; 0 if it does not lead.
+    led_term: AtomicU64,
     /// An invariant has failed.
     aborted: AtomicBool,
     /// Whether the next beat is to look at this group.
@@ -312,6 +314,7 @@ impl Group {
             ceded: Mutex::new(Rank::Leaf, None),
             ceded_meta_index: AtomicU64::new(0),
             progressed,
+            led_term: AtomicU64::new(0),
             aborted: AtomicBool::new(false),
             is_idle: AtomicBool::new(false),
             syncs: match node.shared_logs() {

@@ -200,6 +200,12 @@ impl Group {
         self.is_leaderless().then(|| self.state.lock().core.doubt())?
     }
 
+    /// Whether this member still leads in `term`. Its owner learns of the end only after all earlier
+    /// events, and on a stalled disk not even its core hears of a successor. Takes no lock.
+    pub fn leads_in(&self, term: u64) -> bool {
+        self.led_term.load(Ordering::Acquire) == term && !self.is_stalled()
+    }
+
     /// Whether a leader is being elected, or this server will lead as soon as its owner is ready.
     pub fn awaits_leader(&self) -> bool {
         let state = self.state.lock();

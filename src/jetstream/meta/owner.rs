@@ -105,7 +105,8 @@ impl Cluster {
                 self.node.meta.lock().is_removal_new = is_live;
             }
             self.assets.forget_usage(peer);
-            if self.node.is_meta_leader() {
+            // A leader that removes itself has stepped down by now.
+            if self.node.meta.lock().proposed.is_some() {
                 self.publish_server_removed(peer);
             }
         }

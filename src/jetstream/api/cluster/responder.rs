@@ -116,8 +116,9 @@ impl ClusterApi {
         let local = call.account.stream(name);
         let missing = errors::STREAM_NOT_FOUND;
         self.check_responder(call, group, missing, errors::STREAM_OFFLINE, || match local {
-            Ok(stream) if stream.leads() => Responder::Here,
-            Ok(stream) => Responder::of(stream.replica().as_ref().map(|it| it.lifecycle())),
+            Ok(stream) => {
+                Responder::of(stream.leads(), stream.replica().as_ref().map(|it| it.lifecycle()))
+            }
             Err(error) if error == errors::STREAM_NOT_FOUND => Responder::NotOpen,
             // The stream is offline here; the handler reports why.
             Err(_) => Responder::Here,
@@ -142,8 +143,10 @@ impl ClusterApi {
         let local = call.account.stream(stream).and_then(|stream| stream.consumer(name));
         let unknown = [errors::CONSUMER_NOT_FOUND, errors::STREAM_NOT_FOUND];
         self.check_responder(call, group, missing, errors::CONSUMER_OFFLINE, || match local {
-            Ok(consumer) if consumer.leads() => Responder::Here,
-            Ok(consumer) => Responder::of(consumer.replica().as_ref().map(|it| it.lifecycle())),
+            Ok(consumer) => Responder::of(
+                consumer.leads(),
+                consumer.replica().as_ref().map(|it| it.lifecycle()),
+            ),
             Err(error) if unknown.contains(&error) => Responder::NotOpen,
             Err(_) => Responder::Here,
         })
@@ -232,8 +235,11 @@ enum Responder {
 }
 
 impl Responder {
-    /// For a replica that does not lead; `None` if it is being opened.
-    fn of(replica: Option<&ReplicaLifecycle>) -> Self {
+    /// For a stream or consumer that runs here. Its `replica` is `None` while it is being opened.
+    fn of(leads: bool, replica: Option<&ReplicaLifecycle>) -> Self {
+        if leads && !replica.is_some_and(ReplicaLifecycle::is_deposed) {
+            return Self::Here;
+        }
         let Some(replica) = replica else { return Self::Soon };
         match replica.group() {
             Some(_) if replica.has_failed() => Self::Elsewhere,
