@@ -19,7 +19,7 @@ const NEXT: Duration = Duration::from_secs(10);
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The same after an unreadable part, which the same leader would most likely send again.
-const LONG_PAUSE: Duration = Duration::from_secs(30);
+pub(super) const LONG_PAUSE: Duration = Duration::from_secs(30);
 /// A catch-up that has lasted this long asks the followers while there is no leader. They may be
 /// unable to lead because they wait for messages, too, which this replica has in its log.
 const ASKS_FOLLOWERS_AFTER: Duration = Duration::from_secs(10);

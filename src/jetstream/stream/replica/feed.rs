@@ -1,6 +1,6 @@
 //! The sending side of a catch-up: sends a replica the messages that it lacks. Go: `runCatchup`.
 
-use super::catch_up::{POLL, SyncRequest};
+use super::catch_up::{LONG_PAUSE, POLL, SyncRequest};
 use super::entries::{MESSAGE, Message};
 use super::{Gap, Replica};
 use crate::base::{Mono, json, text};
@@ -99,13 +99,17 @@ pub(super) struct Feed {
     to: Vec<u8>,
     /// Sequences that the peer has not acknowledged.
     lag: u64,
+    /// When the lag of a catch-up that has broken off stops counting. A peer that has not asked again
+    /// by then has got the rest elsewhere.
+    expires: Option<Mono>,
 }
 
 impl Replica {
     /// How many sequences a peer still has to fetch from this leader. Its log may be complete
     /// already.
-    pub fn catch_up_lag(&self, peer: PeerId) -> u64 {
-        self.feeds.lock().get(&peer.to_string()).map_or(0, |feed| feed.lag)
+    pub fn catch_up_lag(&self, peer: PeerId, now: Mono) -> u64 {
+        let counts = |feed: &&Feed| feed.expires.is_none_or(|at| now < at);
+        self.feeds.lock().get(&peer.to_string()).filter(counts).map_or(0, |feed| feed.lag)
     }
 
     /// Answers a request for messages. Blocks.
@@ -124,7 +128,9 @@ impl Replica {
         if !self.serves(&stream, &request) {
             return;
         }
-        self.feeds.lock().insert(request.peer.clone(), Feed { to: to.to_vec(), lag });
+        self.feeds
+            .lock()
+            .insert(request.peer.clone(), Feed { to: to.to_vec(), lag, expires: None });
         // A follower may apply an entry before its leader does, or before a new leader knows that it
         // is committed. Waiting for an entry that is not in the log might never end.
         let status = group.status();
@@ -140,9 +146,11 @@ impl Replica {
         } else if let Err(problem) = self.send_parts(&stream, &request, to).await {
             self.warn(&problem);
         }
-        if !request.source.is_empty() {
-            // The peer may get the rest elsewhere, so its lag here says nothing.
-            self.feeds.lock().retain(|_, feed| feed.to != to);
+        // A peer asks its leader again, but need not return to another replica.
+        let wait = if request.source.is_empty() { 2 * LONG_PAUSE } else { Duration::ZERO };
+        let expires = stream.ctx.hub.env.clock().now().after(wait);
+        if let Some(feed) = self.feeds.lock().get_mut(&request.peer).filter(|feed| feed.to == to) {
+            feed.expires = Some(expires);
         }
     }
 

@@ -211,8 +211,9 @@ impl Stream {
         let node = replica.node.upgrade()?;
         let (group, assignment) = (replica.group(), replica.assignment.load());
         let mut info = node.info(&assignment.group, group.as_deref());
+        let now = self.ctx.hub.env.clock().now();
         for peer in &mut info.replicas {
-            let lag = PeerId::decode(peer.peer.as_bytes()).map(|id| replica.catch_up_lag(id));
+            let lag = PeerId::decode(peer.peer.as_bytes()).map(|id| replica.catch_up_lag(id, now));
             if let Some(lag @ 1..) = lag {
                 (peer.current, peer.lag) = (false, lag);
             }
