@@ -73,6 +73,8 @@ pub struct Hub {
     pub return_path: OnceLock<ReturnPath>,
     /// Publishes in the system account, if there is one.
     pub system: OnceLock<Weak<dyn SystemPublisher>>,
+    /// Whether JetStream has started and is not stopping. Otherwise streams may lack their subscriptions.
+    pub runs_jetstream: AtomicBool,
     /// The streams of all servers, if JetStream is clustered.
     pub cluster_streams: ArcSwapOption<Weak<dyn ClusterStreams>>,
     /// The names that hubs have for this server's accounts, where they differ: by account, then by
@@ -154,6 +156,7 @@ impl Hub {
             groups_in_memory: Arc::default(),
             no_stall: AtomicBool::new(false),
             no_match_cache: AtomicBool::new(false),
+            runs_jetstream: AtomicBool::new(false),
             peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),
             next_warning: AtomicU64::new(0),
             congested_link: SlowLink::default(),

@@ -2,7 +2,7 @@
 //!
 //! A server with JetStream knows the streams of its domain. Any other asks for the stream before a
 //! message goes to a subscription of another server that it has not asked about. A member of a cluster
-//! whose JetStream has stopped or is starting asks for all streams.
+//! whose JetStream has stopped or is starting asks for all streams, and a single server waits.
 
 use super::api::{self, Api, ApiError, kind};
 use super::hand_over::subscriptions;
@@ -18,6 +18,7 @@ use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
 use hashbrown::HashMap;
 use serde::Deserialize;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -113,7 +114,7 @@ impl UserStreams {
     #[inline]
     pub(super) fn needs_list(&self, api: &Api) -> bool {
         if self.place != Place::Cluster {
-            return false;
+            return !self.knows_all(api);
         }
         let (is_known, mut learned) = (self.cluster(api).is_some(), self.learned.lock());
         if is_known && learned.is_whole.take().is_some() {
@@ -130,21 +131,30 @@ impl UserStreams {
 
     /// Whether a stream that is not found is not there.
     pub(super) fn knows_all(&self, api: &Api) -> bool {
-        self.place != Place::Cluster
-            || self.cluster(api).is_some()
-            || self.learned.lock().is_whole == Some(true)
+        match self.place {
+            Place::Here => api.hub.runs_jetstream.load(Ordering::Acquire),
+            Place::Cluster => {
+                self.cluster(api).is_some() || self.learned.lock().is_whole == Some(true)
+            }
+            Place::Elsewhere => true,
+        }
     }
 
     /// Asks the cluster for all streams, if that is needed, or until `is_over`. Those without a leader
-    /// are waited for as long as a failover may take.
+    /// are waited for as long as a failover may take. A single server waits for its own JetStream.
     pub(super) async fn list(&self, api: &Api, is_over: impl Fn() -> bool) -> Result<(), ApiError> {
         if !self.needs_list(api) {
             return Ok(());
         }
         let clock = api.hub.env.clock();
-        let end = clock.now().after(api.failover_max());
+        let patience = if self.place == Place::Here { api.timeout } else { api.failover_max() };
+        let end = clock.now().after(patience);
         while self.needs_list(api) && !is_over() {
-            if let Ok(_listing) = self.listing.try_lock() {
+            if self.place == Place::Here {
+                if clock.now() >= end {
+                    return Err(api::timed_out(patience, kind::STREAM_LIST, "$JS.API.STREAM.LIST"));
+                }
+            } else if let Ok(_listing) = self.listing.try_lock() {
                 let mut streams = Vec::new();
                 let outcome = ask_for_all(api, &mut streams).await;
                 if let Ok(is_whole) = outcome

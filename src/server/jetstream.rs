@@ -135,6 +135,7 @@ impl Server {
         log.info(format_args!("Starting JetStream"));
         let start = clock.now();
         let opened = self.open_jetstream(options).await;
+        self.0.ctx.hub.runs_jetstream.store(opened.is_ok(), Ordering::Release);
         let took = go_duration(clock.now().since(start));
         log.info(format_args!("Took {took} to start JetStream"));
         opened
@@ -423,6 +424,7 @@ impl Server {
     /// Stops JetStream and persists its state for the next start.
     pub(super) async fn stop_jetstream(&self) {
         let Some(jetstream) = self.0.jetstream.swap(None) else { return };
+        self.0.ctx.hub.runs_jetstream.store(false, Ordering::Release);
         let log = &self.0.log;
         log.info(format_args!("Initiating JetStream Shutdown..."));
         self.tell_clients();

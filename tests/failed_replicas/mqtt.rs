@@ -117,6 +117,32 @@ fn a_message_that_meets_a_failed_disk_is_not_acknowledged() {
 }
 
 #[test]
+fn a_message_that_waits_for_its_stream_is_not_acknowledged_when_jetstream_stops() {
+    const PUBLISH: &[u8] = b"\x32\x06\0\x01t\0\x01m";
+    with_cluster(async |cluster| {
+        let host = cluster.world.add_host("n3", 0);
+        let config = "server_name: n3, mqtt { port: 1883 }, jetstream { store_dir: /data }";
+        let (_process, single) = start_with(host.start(), config.to_owned()).await;
+        let rate = json!({"ext.rate.msgs": "1", "ext.rate.burst": "1"});
+        let streams = [
+            ("STREAM.CREATE.t".to_owned(), json!({"name": "t", "metadata": rate})),
+            ("STREAM.CREATE.u".to_owned(), json!({"name": "u"})),
+        ];
+        assert_eq!(cluster.burst(3, &streams).await, (2, 0));
+        let device = cluster.device(3, 0).await;
+        for _ in 0..2 {
+            assert_eq!(cluster.answers(&device, PUBLISH).await, PUBACK);
+        }
+        device.write_all(PUBLISH).await.unwrap();
+        assert!(cluster.world.timeout(100 * MILLI, device.read(&mut [0; 16])).await.is_none());
+        (1..100).for_each(|next| host.disk().fail_at(next, Fault::Denied));
+        cluster.exchange(3, 4222, "CONNECT {}\r\nPUB u r 0\r\n\r\n").await;
+        assert!(single.jetstream().is_none());
+        assert_eq!(device.read(&mut [0; 16]).await.unwrap(), 0);
+    });
+}
+
+#[test]
 fn retained_messages_are_loaded_once_unless_they_change_or_are_purged() {
     const SUBSCRIBE_ALL: &[u8] = b"\x82\x06\0\x01\0\x01#\0";
     let retain = |topic: u8, text: &str| format!("\x33\x0a\0\x03{topic:03}\0\x01{text}");
