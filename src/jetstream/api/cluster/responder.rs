@@ -237,8 +237,10 @@ enum Responder {
 impl Responder {
     /// For a stream or consumer that runs here. Its `replica` is `None` while it is being opened.
     fn of(leads: bool, replica: Option<&ReplicaLifecycle>) -> Self {
-        if leads && !replica.is_some_and(ReplicaLifecycle::is_deposed) {
-            return Self::Here;
+        if leads {
+            // Takes no lock of the group, which a stalled write may hold.
+            let is_deposed = replica.is_some_and(ReplicaLifecycle::is_deposed);
+            return if is_deposed { Self::Soon } else { Self::Here };
         }
         let Some(replica) = replica else { return Self::Soon };
         match replica.group() {
