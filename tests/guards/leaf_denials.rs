@@ -26,7 +26,7 @@ fn they_count_against_the_account() {
             B {{ users: [{{user: b, password: b}}] }}
         }}
         max_control_line: 16KB
-        leafnodes {{ listen: 127.0.0.1:{port} }}"
+        leafnodes {{ listen: 127.0.0.1:{port}, authorization {{ timeout: 60 }} }}"
     ));
     assert!(join(port, "a", 0, 132).unwrap_err().contains("deny_imports of this leaf node"));
     let mut leafs: Vec<_> = (1..=16).map(|name| join(port, "a", name, 131).unwrap()).collect();

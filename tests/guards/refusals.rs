@@ -122,7 +122,7 @@ fn no_clients_subscription_looks_like_a_loop() {
     let leaf =
         Server::start(&format!("leafnodes {{ remotes: [{{url: 'nats://127.0.0.1:{port}'}}] }}"));
     let interest =
-        |server: &Server| server.get("/leafz?subs=1")["leafs"][0]["subscriptions_list"].take();
+        |server: &Server| server.get("/leafz?subs=1")["leafs"][0]["subscriptions_list"].clone();
     let loop_subject = eventually("the leaf node has joined", || {
         let all = interest(&hub).as_array()?.clone();
         all.iter().filter_map(Value::as_str).find(|it| it.starts_with("$LDS.")).map(str::to_owned)
