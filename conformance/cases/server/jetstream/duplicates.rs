@@ -10,7 +10,7 @@ crate::cases! {
     wire within_the_window => ["TestJetStreamPublishDeDupe"],
     wire by_the_right_header => ["TestJetStreamMsgIDHeaderCollision"],
     wire with_a_stale_expectation => [],
-    wire of_messages_that_are_gone => [],
+    better of_messages_that_are_gone => "ids-of-removed",
 }
 
 const WINDOW_NS: u64 = 400_000_000;
@@ -81,8 +81,7 @@ async fn with_a_stale_expectation(cx: Cx) {
     assert_eq!(js.publish("foo", &lines, "").await, wrong);
 }
 
-/// An id counts although its message is deleted or evicted; after a kill only those of stored
-/// messages do.
+/// An id counts although its message is deleted or evicted; upstream forgets it at a restart.
 async fn of_messages_that_are_gone(cx: Cx) {
     crate::exercises!("protocol", "header|Nats-Msg-Id");
     let server = cx.server(ON).await;
@@ -104,5 +103,6 @@ async fn of_messages_that_are_gone(cx: Cx) {
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     assert_eq!(js.publish("foo", &id("a"), "").await, again(1));
-    assert_eq!(js.publish("foo", &id("b"), "").await, ack("S", 4));
+    let expected = if cx.on_upstream() { ack("S", 4) } else { again(2) };
+    assert_eq!(js.publish("foo", &id("b"), "").await, expected);
 }
