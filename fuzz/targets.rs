@@ -17,7 +17,7 @@ use nats_server::auth::claims::{
 };
 use nats_server::auth::nkey::{KeyPair, Kind as Role};
 use nats_server::base::fs::{Fs, MemFs};
-use nats_server::base::{Env, Mono, Rng};
+use nats_server::base::{Env, Mono, Rng, json};
 use nats_server::config::load_str;
 use nats_server::ds::seq_set::SeqSet;
 use nats_server::raft::core::{Action, Core, Inbox, Position, Saved, Source, Start};
@@ -40,7 +40,7 @@ use nats_server::wire::peer::{self as peers, Names};
 use nats_server::wire::server_info::{self, LeafConnect, ServerConnect, ServerInfo};
 use nats_server::wire::transform::Transform;
 use nats_server::wire::websocket::{Ended, InflateError, Received, Receiver, handshake};
-use nats_server::wire::{connect, headers, json, proxy_proto, s2, transform};
+use nats_server::wire::{connect, headers, proxy_proto, s2, transform};
 use nats_server::{conf, wire::subject};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -122,11 +122,17 @@ impl Client {
 
     /// Subscribes to a new inbox, and returns it with its id.
     pub async fn subscribe(&mut self) -> Option<(String, u64)> {
+        let subject = format!("{}.own.{}", self.inbox, self.last_id + 1);
+        let sid = self.subscribe_to(&subject).await?;
+        Some((subject, sid))
+    }
+
+    /// Subscribes to a subject, which a queue group may follow, and returns the subscription's id.
+    pub async fn subscribe_to(&mut self, subject: &str) -> Option<u64> {
         self.ensure_connected().await?;
         self.last_id += 1;
-        let (subject, sid) = (format!("{}.own.{}", self.inbox, self.last_id), self.last_id);
-        self.write(format!("SUB {subject} {sid}\r\n").as_bytes()).await?;
-        Some((subject, sid))
+        self.write(format!("SUB {subject} {}\r\n", self.last_id).as_bytes()).await?;
+        Some(self.last_id)
     }
 
     pub async fn unsubscribe(&mut self, sid: u64) {

@@ -84,6 +84,8 @@ pub struct Sim {
     pub is_quiet: Cell<bool>,
     /// How many workloads have yet to create their streams and consumers.
     pub unready: Cell<usize>,
+    /// The sum of all steps of clocks, forwards or backwards.
+    pub clock_steps: Cell<Duration>,
     /// How many faults hold bytes back, and when the last of them ended.
     holds: Cell<(usize, Duration)>,
     /// Requests from before this time can no longer take effect.
@@ -125,6 +127,7 @@ impl Sim {
             left_out: Cell::default(),
             is_quiet: Cell::default(),
             unready: Cell::default(),
+            clock_steps: Cell::default(),
             holds: Cell::default(),
             drained_until: Cell::default(),
             failure: RefCell::default(),
@@ -133,10 +136,17 @@ impl Sim {
     }
 
     /// Runs `creation`, which the checks of a healed cluster wait for: a new group is not healthy yet.
-    pub async fn set_up(&self, creation: impl Future<Output = ()>) {
+    pub async fn set_up<T>(&self, creation: impl Future<Output = T>) -> T {
         self.unready.update(|count| count + 1);
-        creation.await;
+        let outcome = creation.await;
         self.unready.update(|count| count - 1);
+        outcome
+    }
+
+    /// The most by which the servers' clocks have differed, from each other or from themselves.
+    pub fn clock_skew(&self) -> Duration {
+        let drift = self.now().mul_f64(2.0 * self.plan.drift_ppm as f64 / 1e6);
+        self.clock_steps.get() + drift + SECOND
     }
 
     pub fn now(&self) -> Duration {

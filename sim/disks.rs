@@ -3,9 +3,9 @@
 use crate::context::{Checked, PATIENCE, SECOND, Sim};
 use crate::damage::pick_bit;
 use crate::ensure;
-use crate::family::{Family, Keeps};
+use crate::family::{Family, Keeps, Stream};
 use crate::node::Node;
-use crate::plan::Plan;
+use crate::plan::{Plan, Shape};
 use crate::run::MAJORITY_MAX;
 use crate::workloads::User;
 use nats_server::base::fs::Fs;
@@ -78,7 +78,11 @@ pub fn damage(sim: &Sim, node: &Node) {
     };
     let is_only_segment =
         is_segment(path) && files.iter().filter(|it| is_segment(&it.0)).count() == 1;
-    match if sim.plan.cuts_files && !is_block { sim.world.below(3) } else { 0 } {
+    match if sim.plan.cuts_files && !(is_block && sim.plan.spares_known_faults) {
+        sim.world.below(3)
+    } else {
+        0
+    } {
         1 if !is_only_segment => {
             sim.note(format_args!("{} is missing", path.display()));
             disk.remove_file(path).expect("it is there");
@@ -134,8 +138,12 @@ pub async fn blackout(sim: &Rc<Sim>) -> Checked {
     }
     for family in sim.families() {
         family.ledger.borrow_mut().forget();
-        // A copy may be ahead of its origin now, and a single consumer ahead of its stream.
-        if family.streams.len() > 1 || !family.is_replicated() {
+        // A mirror may be ahead of its origin now, and a single consumer ahead of its stream.
+        let is_checked = |copy: &Stream| {
+            let may_be_ahead = family.shape == Shape::Sourced && !sim.plan.spares_known_faults;
+            may_be_ahead && !copy.may_be_single.get()
+        };
+        if !family.streams[1..].iter().all(is_checked) || !family.is_replicated() {
             family.lose(sim);
         }
     }

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// Less than the shortest election timeout, which is four seconds.
 const HAND_OVER_MAX: Duration = Duration::from_secs(3);
+/// A group that has just moved stays for five minutes, and may then move once more.
+const BALANCED_WITHIN: Duration = Duration::from_secs(330);
 /// How long a cluster refuses the name of a removed server.
 const REMOVAL_TIME: Duration = Duration::from_secs(300);
 
@@ -54,23 +56,62 @@ async fn quiet_groups(sim: &Rc<Sim>) -> Checked {
     let node = some_leader(sim).await.unwrap_or_else(|| sim.pick(&sim.nodes));
     let groups =
         || sim.within(PATIENCE, "unhealthy", async || node.get(sim, "/raftz?acc=APP").await);
+    let moves = || sim.within(PATIENCE, "unhealthy", async || balancing_moves(sim).await);
+    let is_settled = sim.one_in(8);
+    if is_settled {
+        sim.sleep(BALANCED_WITHIN).await;
+    }
+    // A move is counted before its election.
+    let moves_before = moves().await?;
+    sim.sleep(HAND_OVER_MAX).await;
     let before = groups().await?;
     for _ in 0..10 {
         sim.sleep(sim.up_to(3 * SECOND)).await;
         sim.health().await.map_err(|text| Failure { check: "health flaps", text })?;
     }
-    for (name, group) in groups().await?["APP"].as_object().into_iter().flatten() {
+    let (after, mut moved) = (groups().await?, moves().await? - moves_before);
+    ensure!(moved == 0 || !is_settled, "moves go on", "{moved} more leaders have moved");
+    for (name, group) in after["APP"].as_object().into_iter().flatten() {
         let (old, new) = (&before["APP"][name]["term"], &group["term"]);
-        ensure!(
-            old.is_null() || old == new,
-            "idle election",
-            "{name} went from term {old} to {new}"
-        );
+        if !old.is_null() && old != new {
+            ensure!(moved > 0, "idle election", "{name} went from term {old} to {new}");
+            moved -= 1;
+        }
     }
     let _held = sim.hold();
+    if sim.one_in(2) {
+        return cut_link(sim, node).await;
+    }
     sim.left_out.set(sim.nodes.iter().position(|other| other.name() == node.name()));
     sim.isolate(node);
     sim.all_serve(MAJORITY_MAX, "majority does not serve").await
+}
+
+/// How many leaders the running servers have moved by themselves.
+async fn balancing_moves(sim: &Sim) -> Result<u64, String> {
+    let mut moves = 0;
+    for node in &sim.nodes {
+        moves += node.get(sim, "/jsz?balancing=true").await?["leader_balancing"]["moves"]
+            .as_u64()
+            .unwrap_or(0);
+    }
+    Ok(moves)
+}
+
+/// Five seconds after one link is cut, the clients of all servers are served.
+async fn cut_link(sim: &Rc<Sim>, node: &Node) -> Checked {
+    sim.world.count("drill: cut link");
+    planned::limit_delays(sim);
+    sim.sleep(HAND_OVER_MAX).await;
+    let others = Vec::from_iter(sim.nodes.iter().filter(|it| it.name() != node.name()));
+    let other = *sim.pick(&others);
+    sim.world.cut(&node.host, &other.host);
+    sim.world.cut(&other.host, &node.host);
+    sim.sleep(5 * SECOND).await;
+    for _ in 0..4 {
+        sim.all_serve(SECOND, "cut link").await?;
+    }
+    Ok(())
 }
 
 /// A server that stops in an orderly way has handed its streams to other leaders. One that is killed

@@ -213,7 +213,10 @@ impl Injection {
             }
             Fault::Reset => sim.world.reset_connections(&node.host),
             Fault::ClockStep => {
-                node.host.step_wall(sim.world.below(120_000_000_000) as i64 - 60_000_000_000)
+                let max_ns = sim.plan.clock_step_max.as_nanos() as u64;
+                let step_ns = sim.world.below(2 * max_ns) as i64 - max_ns as i64;
+                sim.clock_steps.update(|sum| sum + Duration::from_nanos(step_ns.unsigned_abs()));
+                node.host.step_wall(step_ns);
             }
             _ => {
                 self.end_process(fault).await?;

@@ -3,6 +3,7 @@
 
 mod backup;
 mod client;
+mod content;
 mod context;
 mod damage;
 mod disks;

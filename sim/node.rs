@@ -115,8 +115,9 @@ impl Node {
         let (compact, domain) =
             (plan.meta_compact, if plan.has_leaf { ", domain: hub" } else { "" });
         let log = if let [only] = plan.raft_logs { only } else { sim.pick(plan.raft_logs) };
+        let key = plan.cipher.map(|it| format!(", key: secret, cipher: {it}")).unwrap_or_default();
         config += &format!(
-            "jetstream {{ store_dir: /data, raft_log: {log}, {sync} meta_compact: {compact}{domain} }}\n"
+            "jetstream {{ store_dir: /data, raft_log: {log}, {sync} meta_compact: {compact}{domain}{key} }}\n"
         );
         if plan.has_leaf {
             config += "leafnodes { port: 7422 }\n";
@@ -153,7 +154,7 @@ impl Node {
         }
     }
 
-    /// Fails if one of its replicas knows no leader. Such a replica counts as healthy.
+    /// Fails if one of its replicas knows no leader.
     pub async fn knows_leaders(&self, sim: &Sim) -> Result<(), String> {
         let jsz = self.get(sim, "/jsz?acc=APP&consumers=true").await?;
         let streams = list(&jsz["account_details"][0]["stream_detail"]);

@@ -5,7 +5,7 @@ use crate::backup::Backup;
 use crate::client::Client;
 use crate::context::{Checked, Phase, SECOND, Sim};
 use crate::family::{CONSUMER, Family, Stream, copy_name};
-use crate::plan::Change;
+use crate::plan::{Change, Shape};
 use crate::workloads;
 use serde_json::{Value, json};
 use std::rc::Rc;
@@ -166,34 +166,45 @@ impl Operator {
         }
     }
 
-    /// Replaces a stream by its backup, while its clients rest. All promises about it go on.
+    /// Replaces the streams by their backups, while the clients rest. All promises about them go on.
     async fn restore(&mut self) {
         let (family, sim) = (self.family.clone(), self.sim.clone());
-        let [stream] = &family.streams[..] else { return };
+        // Two backups are not of one moment, so the origin must keep what its copy may lack.
+        let keeps_copied = matches!(family.shape, Shape::Mirrored | Shape::Sourced);
+        if family.streams.len() > 1 && (sim.plan.spares_known_faults || !keeps_copied) {
+            return;
+        }
         family.is_ending.set(true);
         sim.until(|| family.workloads.get() == 0).await;
         sim.drain(sim.now()).await;
-        let backup = Backup::take(&sim, &stream.name).await;
+        let mut backups = Vec::new();
+        for stream in family.streams.iter().rev() {
+            backups.extend(Backup::take(&sim, &stream.name).await);
+        }
         // A leader that is cut off may have sent an old state.
-        if let Some(backup) = backup.filter(|it| it.last_seq() >= family.ledger.borrow().last_seq())
-        {
-            stream.peers.take();
-            stream.may_be_single.set(true);
+        let is_current = |origin: &Backup| origin.last_seq() >= family.ledger.borrow().last_seq();
+        if backups.len() == family.streams.len() && backups.last().is_some_and(is_current) {
             family.ledger.borrow_mut().done.clear();
-            self.delete_stream(&stream.name).await;
-            sim.note(format_args!("{} is restored", stream.name));
-            match backup.restore(&mut self.client, &stream.name).await {
-                Ok(()) => sim.world.count("restore"),
-                Err(refusal) => {
+            for stream in family.streams.iter().rev() {
+                stream.peers.take();
+                stream.may_be_single.set(true);
+                self.delete_stream(&stream.name).await;
+            }
+            for (stream, backup) in family.streams.iter().zip(backups.iter().rev()) {
+                sim.note(format_args!("{} is restored", stream.name));
+                if let Err(refusal) = backup.restore(&mut self.client, &stream.name).await {
                     sim.note(format_args!("the restore has failed: {refusal:?}"));
                     sim.drain(sim.now()).await;
                     return family.lose(&sim);
                 }
+                sim.world.count("restore");
             }
         }
         family.is_ending.set(false);
         workloads::start(&sim, &family);
-        self.await_placement(stream, None).await;
+        for stream in &family.streams {
+            self.await_placement(stream, None).await;
+        }
     }
 
     /// Waits until a stream has its replicas, none of them on the server that is `leaving`.

@@ -52,6 +52,21 @@ pub enum Change {
     Restore,
 }
 
+/// Something that is done, besides single publishes, to the stream whose content a model knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Batch,
+    Purge,
+    Delete,
+    Update,
+    DirectGet,
+    /// Publishes an earlier message's id again.
+    Repeat,
+    /// Creates, resets, pauses and deletes consumers, fetches and acks.
+    Consume,
+    StepDown,
+}
+
 /// A stream, its clients, and a second stream that copies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
@@ -96,11 +111,15 @@ pub struct Plan {
     pub has_rates: bool,
     /// The filter of a consumer changes again and again.
     pub changes_filters: bool,
+    /// Unless this is empty, there is a stream with drawn limits (`content/`).
+    pub operations: Vec<Operation>,
     /// `None` syncs before each acknowledgement.
     pub sync_interval: Option<Duration>,
     pub sync_time: Duration,
     /// Each start of a server picks one of these for `raft_log`.
     pub raft_logs: &'static [&'static str],
+    /// Encrypts the stores.
+    pub cipher: Option<&'static str>,
     pub meta_compact: u64,
     pub drift_ppm: u64,
     pub in_memory: bool,
@@ -118,6 +137,10 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// Damage also cuts and removes files.
     pub cuts_files: bool,
+    /// The run avoids what `docs/known-issues.md` lists: damage to a stream's blocks and to the length
+    /// of headers, and a source's restore or power cut.
+    pub spares_known_faults: bool,
+    pub clock_step_max: Duration,
     /// How many servers may have a fault at once, and for how long each.
     pub faulty_max: usize,
     pub fault_time: Duration,
@@ -129,10 +152,10 @@ pub struct Plan {
     pub logs_messages: bool,
 }
 
-/// Lower seeds keep a log for each group, with which they find the bugs of `seeds.txt` and `bugs/`.
-const SHARED_LOG_FROM: u64 = 4_000_000;
-/// Lower seeds have fewer faults of disks, for the same reason.
+/// Lower seeds have fewer faults of disks, so that they reach the bugs of `seeds.txt` and `bugs/`.
 const DISK_FAULTS_FROM: u64 = 5_000_000;
+/// Lower seeds draw no limits and no encryption, and spare the known faults.
+const CONTENT_FROM: u64 = 7_000_000;
 
 fn pick<T: Copy>(rng: &mut Rng, options: &[T]) -> T {
     options[rng.below(options.len() as u64) as usize]
@@ -181,15 +204,16 @@ impl Plan {
             },
             has_rates: matches!(seed % 12, 3 | 11),
             changes_filters: seed % 12 == 10,
+            operations: Vec::new(),
             sync_interval: pick(rng, &[None, Some(1 + seed / 24 % 2), Some(120)])
                 .map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
             raft_logs: match seed % 5 {
-                _ if seed < SHARED_LOG_FROM => &["per_group"],
                 0 => &["per_group", "shared"],
                 1 => &["per_group"],
                 _ => &["shared"],
             },
+            cipher: None,
             meta_compact: pick(rng, &[2, 8, 1024]),
             drift_ppm: pick(rng, &[0, 100, 30_000]),
             in_memory: rng.below(8) == 0,
@@ -203,6 +227,8 @@ impl Plan {
             payload_max: pick(rng, &[1, 1, 1, 500, 500, 20_000]),
             faults: some(rng, &faults),
             cuts_files: seed >= DISK_FAULTS_FROM,
+            spares_known_faults: seed < CONTENT_FROM,
+            clock_step_max: Duration::from_secs(60),
             faulty_max: pick(rng, &[1, 2, servers]),
             fault_time: millis(rng, &[2000, 15_000, 45_000]),
             length: millis(rng, &[20_000, 60_000, 90_000]),
@@ -233,7 +259,18 @@ impl Plan {
             }
         }
         plan.focus(seed);
-        if plan.has_mqtt || !plan.extensions.is_empty() || plan.has_rates || plan.changes_filters {
+        if seed >= CONTENT_FROM {
+            plan.cipher = (rng.below(5) == 0).then(|| pick(rng, &["chacha", "aes"]));
+            plan.clock_step_max = millis(rng, &[3000, 60_000, 60_000, 300_000]);
+        }
+        if seed >= CONTENT_FROM && seed % 12 == 4 {
+            use Operation::{Batch, Consume, Delete, DirectGet, Purge, Repeat, Update};
+            plan.operations =
+                some(rng, &[Batch, Purge, Delete, DirectGet, Repeat, Operation::StepDown]);
+            plan.operations.extend(some(rng, &[Update, Consume, Consume]));
+        }
+        let has_more = plan.has_rates || plan.changes_filters || !plan.operations.is_empty();
+        if plan.has_mqtt || !plan.extensions.is_empty() || has_more {
             plan.spare_only_copies();
         }
         if plan.extensions.len() > 1 {
@@ -291,8 +328,8 @@ impl Plan {
         (self.replicas, self.in_memory) = (vec![3], false);
     }
 
-    /// The streams of MQTT and of extensions cannot be given up like a family, so no fault may take
-    /// their only copy.
+    /// The streams of other workloads cannot be given up like a family, so no fault may take their
+    /// only copy.
     fn spare_only_copies(&mut self) {
         self.names = 1;
         self.drill.take_if(|drill| matches!(drill, Drill::Blackout | Drill::PowerCutAtRest));

@@ -34,11 +34,16 @@ enum Work {
 /// When a client or a copy last got on.
 type Progress = Cell<Option<Duration>>;
 
+/// Makes the networks, threads and disks as quick as promises about time need them.
+pub fn limit_delays(sim: &Sim) {
+    sim.world.limit_delays(DELAY_MAX);
+    sim.nodes.iter().for_each(|node| node.host.set_sync_time(sim.plan.sync_time.min(DELAY_MAX)));
+}
+
 pub async fn drill(sim: &Rc<Sim>) -> Checked {
     use Work::*;
     sim.world.count("drill: planned work");
-    sim.world.limit_delays(DELAY_MAX);
-    sim.nodes.iter().for_each(|node| node.host.set_sync_time(sim.plan.sync_time.min(DELAY_MAX)));
+    limit_delays(sim);
     let work = *sim.pick(&[StreamStepDown, ConsumerStepDown, Move, Scale, LameDuck]);
     let replicas = match work {
         Move if sim.nodes.len() == 3 => 1,

@@ -4,10 +4,10 @@ use crate::context::{Checked, Failure, PATIENCE, Phase, SECOND, Sim, TICK};
 use crate::extensions::Crew;
 use crate::filters::Filters;
 use crate::mqtt::Fleet;
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan};
 use crate::rates::Floods;
 use crate::workloads::User;
-use crate::{drills, ensure, faults, operator, verify};
+use crate::{content, drills, ensure, faults, operator, verify};
 use nats_server::base::sim::World;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -37,6 +37,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     let crews: Vec<_> = sim.plan.extensions.iter().map(|it| Crew::start(sim, *it)).collect();
     let floods = sim.plan.has_rates.then(|| Floods::start(sim));
     let filters = sim.plan.changes_filters.then(|| Filters::start(sim));
+    let content = (!sim.plan.operations.is_empty()).then(|| content::start(sim));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
     sim.spawn(faults::watch_predecessors);
@@ -45,6 +46,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     sim.enter(Phase::Healed);
     sim.await_rest().await?;
     check_health_under_load(sim).await?;
+    check_digests(sim)?;
     drills::before_verifying(sim).await?;
     sim.await_rest().await?;
     sim.enter(Phase::Verifying);
@@ -62,6 +64,9 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     }
     if let Some(filters) = filters {
         filters.verify(sim).await?;
+    }
+    if let Some(is_verified) = content {
+        sim.until(|| is_verified.get()).await;
     }
     check_votes(sim)?;
     sim.enter(Phase::Over);
@@ -81,6 +86,20 @@ async fn check_majority(sim: &Rc<Sim>) -> Checked {
     sim.all_serve(MAJORITY_MAX, "majority does not serve").await?;
     isolated.iter().for_each(|(node, _)| sim.world.heal(&node.host));
     sim.left_out.set(None);
+    Ok(())
+}
+
+/// The same log gives the same replica, unless a disk has lost data. After a step of the clock, a restart
+/// may bring back what has expired.
+fn check_digests(sim: &Sim) -> Checked {
+    let excuses = |fault: &Fault| {
+        matches!(fault, Fault::Damage | Fault::ClockStep)
+            || matches!(fault, Fault::PowerCut | Fault::IoErrors) && sim.loses_data(*fault)
+    };
+    let differs = |text: &str| text.contains("this replica has") || text.contains("takes the lead");
+    let found = sim.world.log_after(0).into_iter().find(|line| differs(&line.text));
+    let found = found.filter(|_| !sim.plan.faults.iter().any(excuses)).map(|line| line.text);
+    ensure!(found.is_none(), "digests differ", "{}", found.unwrap_or_default());
     Ok(())
 }
 

@@ -195,6 +195,21 @@ fn a_stop_in_order_leaves_no_doubt() {
 }
 
 #[test]
+fn missing_blocks_are_noticed_after_a_kill() {
+    let group = Group::new(false);
+    let mut log = group.filled(20, 5);
+    let peers = PeerState { size: 3, peers: vec![peer(b'A')], ..Default::default() };
+    let snapshot = Snapshot { term: 2, index: 10, peers, data: Bytes::new() };
+    log.save_snapshot(&snapshot, true, NOW).unwrap();
+    let after = Group { fs: group.fs.kill(), options: group.options.clone() };
+    for file in after.fs.read_dir(&Path::new(DIR).join("msgs")).unwrap() {
+        after.fs.remove_file(&file).unwrap();
+    }
+    let opened = after.open();
+    assert_eq!((opened.saved.terms.last().index, opened.saved.doubtful), (10, true));
+}
+
+#[test]
 fn every_flipped_bit_is_harmless_or_noticed() {
     let group = Group::new(false);
     let mut log = group.filled(12, 12);
@@ -418,4 +433,28 @@ fn a_log_in_aes_opens_whole_and_gets_the_cipher_that_upstream_reads() {
         (saved.terms.last().index, saved.doubtful, cipher()),
         (20, false, StoreCipher::ChaCha)
     );
+}
+
+#[test]
+fn a_damaged_key_file_is_told_from_a_wrong_key() {
+    let ring = |key: &str| {
+        KeyRing::new("G", &key.to_owned().into(), &Default::default(), StoreCipher::ChaCha)
+            .map(Arc::new)
+    };
+    let mut group = Group::new(false);
+    group.filled(20, 20).stop().unwrap();
+    group.options.keys = ring("key");
+    group.open().log.stop().unwrap();
+    let is_damage = |group: &Group| {
+        let opened = Log::open(&env(&group.fs), Path::new(DIR), &group.options, NOW);
+        opened.err().expect("an error").is_damage()
+    };
+    group.options.keys = ring("other");
+    assert!(!is_damage(&group));
+    let mut file = group.fs.read(Path::new("/G/meta.key")).unwrap();
+    file[30] ^= 1;
+    group.fs.write(Path::new("/G/meta.key"), &file, 0o600).unwrap();
+    assert!(!is_damage(&group));
+    group.options.keys = ring("key");
+    assert!(is_damage(&group));
 }

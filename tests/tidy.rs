@@ -339,9 +339,9 @@ const ALL: [&str; 9] =
     ["src", "tests", "testkit", "sim", "conformance", "interop", "benches", "examples", "fuzz"];
 
 /// A file of Rust, named from the root of the repository.
-struct Source {
-    name: String,
-    text: String,
+pub struct Source {
+    pub name: String,
+    pub text: String,
 }
 
 impl Source {
@@ -457,7 +457,7 @@ fn no_line_has(folders: &[&str], words: &[&str], concerned: impl Fn(&str) -> boo
     report(&problems);
 }
 
-fn sources(folders: &[&str]) -> Vec<Source> {
+pub fn sources(folders: &[&str]) -> Vec<Source> {
     let root = nats_testkit::root();
     let mut paths: Vec<PathBuf> = folders.iter().map(|folder| root.join(folder)).collect();
     let mut sources = Vec::new();
@@ -478,7 +478,7 @@ fn sources(folders: &[&str]) -> Vec<Source> {
     sources
 }
 
-fn report(problems: &[String]) {
+pub fn report(problems: &[String]) {
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
 }
 

@@ -21,6 +21,7 @@ usage: compare [options]             core NATS
   --seconds S        seconds measured per run (3)
   --messages N       messages stored before a restart, on a fifth as many subjects, and five
                      times those stored before a history is read (5000000)
+  --rate N           cluster: messages a second of work-rate (10000)
   --log-per-group    our servers get raft_log: per_group
   --replicas N       shapes: 1 for one server, 3 for a cluster (1)
   --scale X          shapes: X times the sizes (1)
@@ -64,6 +65,8 @@ pub struct Args {
     pub seconds: f64,
     /// Messages that JetStream's scenarios store before they measure.
     pub messages: u64,
+    /// Messages a second of the scenario `work-rate`.
+    pub rate: u32,
     /// Servers of a shape, and replicas of its streams.
     pub replicas: usize,
     /// Multiplies the sizes of the shapes.
@@ -88,6 +91,7 @@ impl Default for Args {
             rounds: 7,
             seconds: 3.0,
             messages: 5_000_000,
+            rate: 10_000,
             replicas: 1,
             scale: 1.0,
             large: false,
@@ -129,6 +133,7 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
             "--rounds" => rounds = Some(number(&word, &value()?)?),
             "--seconds" => args.seconds = number(&word, &value()?)?,
             "--messages" => args.messages = number(&word, &value()?)?,
+            "--rate" => args.rate = number(&word, &value()?)?,
             "--replicas" => args.replicas = number(&word, &value()?)?,
             "--scale" => args.scale = number(&word, &value()?)?,
             "--large" => args.large = true,

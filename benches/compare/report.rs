@@ -171,7 +171,9 @@ impl<'a> Report<'a> {
         for lane in [lane, to] {
             let time = |at: usize| self.value(row, lane, &METRICS[at]);
             if let (Some(p50), Some(p99)) = (time(5), time(6)) {
-                line += &format!("  {} {p50:.0}/{p99:.0} us", lane.name());
+                let p999 = self.value(row, lane, &Metric { name: "p99.9", of: |s| s.p999_us });
+                let p999 = p999.map(|it| format!("/{it:.0}")).unwrap_or_default();
+                line += &format!("  {} {p50:.0}/{p99:.0}{p999} us", lane.name());
             }
         }
         line

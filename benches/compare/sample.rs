@@ -93,6 +93,9 @@ pub struct Sample {
     pub p50_us: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_us: Option<f64>,
+    /// Only where the run is long enough for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p999_us: Option<f64>,
     /// Greatest resident memory of the server so far.
     pub rss_peak_bytes: u64,
     /// Resident memory that each connection or subscription added.

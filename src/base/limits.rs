@@ -319,8 +319,8 @@ pub const MIN_PULL_HEARTBEAT: Duration = Duration::from_millis(10);
 pub const ERROR_DESCRIPTION_MAX: usize = 4 * MAX_CONFIG_SUBJECT;
 /// Most bytes of configurations in one page of a list of streams or consumers.
 pub const LIST_BYTES_MAX: usize = 32 << 20;
-/// Most bytes of an account's pages that wait side by side for a server that does not answer.
-pub const OVERDUE_LIST_BYTES_MAX: usize = 16 << 20;
+/// Most bytes of an account's requests that wait side by side for a server that does not answer.
+pub const OVERDUE_BYTES_MAX: usize = 16 << 20;
 /// Most sequences that `deleted_details` lists.
 pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
 /// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that

@@ -1,11 +1,8 @@
 //! One party's share of the pool of blocking threads.
 
-use super::lock::{Mutex, Rank};
+use super::queue::{Queue, Worker};
 use super::tasks::TaskScope;
 use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::fmt;
-use std::sync::Arc;
 
 /// Work that counts as running until it drops its argument.
 type Job = Box<dyn FnOnce(Running) + Send>;
@@ -17,26 +14,16 @@ thread_local! {
 
 /// Runs blocking work in order on a limited number of threads, so that the rest of the pool stays
 /// free for others. Clones share the limit.
-#[derive(Clone)]
-pub struct ThreadShare(Arc<Shared>);
-
-struct Shared {
+#[derive(Clone, Debug)]
+pub struct ThreadShare {
     tasks: TaskScope,
-    threads: usize,
-    queue: Mutex<Queue>,
-}
-
-#[derive(Default)]
-struct Queue {
-    waiting: VecDeque<Job>,
-    running: usize,
+    jobs: Queue<Job>,
 }
 
 impl ThreadShare {
     /// A share of up to `threads` threads in `tasks`.
     pub fn new(tasks: &TaskScope, threads: usize) -> Self {
-        let queue = Mutex::new(Rank::Leaf, Queue::default());
-        Self(Arc::new(Shared { tasks: tasks.clone(), threads, queue }))
+        Self { tasks: tasks.clone(), jobs: Queue::new(threads) }
     }
 
     /// Runs `work` once one of the threads is free. It must not wait for other work of this share.
@@ -57,7 +44,7 @@ impl ThreadShare {
     /// Like [`ThreadShare::spawn`], for a blocking task. It keeps its place in the share while it
     /// waits.
     pub fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let tasks = self.0.tasks.clone();
+        let tasks = self.tasks.clone();
         self.add(Box::new(move |running| {
             tasks.begin_in_this_job(Box::pin(async move {
                 let _running = running;
@@ -67,18 +54,16 @@ impl ThreadShare {
     }
 
     fn add(&self, job: Job) {
-        let mut queue = self.0.queue.lock();
-        if queue.running >= self.0.threads {
-            return queue.waiting.push_back(job);
+        if let Some(worker) = self.jobs.push(&[], job, 0) {
+            start_next(&self.tasks, worker);
         }
-        queue.running += 1;
-        drop(queue);
-        self.start(job);
     }
+}
 
-    fn start(&self, job: Job) {
-        let share = self.clone();
-        self.0.tasks.spawn_blocking(move || job(Running(share)));
+fn start_next(tasks: &TaskScope, mut worker: Worker<Job>) {
+    if let Some(job) = worker.next() {
+        let scope = tasks.clone();
+        tasks.spawn_blocking(move || job(Running(scope, Some(worker))));
     }
 }
 
@@ -89,23 +74,13 @@ pub(crate) fn leave_place() {
 }
 
 /// Starts the next job when one ends, even by a panic.
-struct Running(ThreadShare);
+struct Running(TaskScope, Option<Worker<Job>>);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let mut queue = self.0.0.queue.lock();
-        let Some(next) = queue.waiting.pop_front() else {
-            queue.running -= 1;
-            return;
-        };
-        drop(queue);
-        self.0.start(next);
-    }
-}
-
-impl fmt::Debug for ThreadShare {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ThreadShare").field("threads", &self.0.threads).finish_non_exhaustive()
+        if let Some(worker) = self.1.take() {
+            start_next(&self.0, worker);
+        }
     }
 }
 
@@ -142,6 +117,6 @@ mod tests {
         share.spawn(move || release.send(()).unwrap());
         tasks.wait().await;
         assert_eq!(is_done.try_recv(), Ok(Ok(())));
-        assert_eq!(share.0.queue.lock().running, 0);
+        assert!(share.jobs.is_idle());
     }
 }

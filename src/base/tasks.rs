@@ -145,6 +145,11 @@ pub fn half_the_cores(env: &Env) -> usize {
     (cores(env) / 2).max(1)
 }
 
+/// Whether moving work from a busy task to others gains more than it costs.
+pub fn has_many_cores(env: &Env) -> bool {
+    if env.is_simulated() { env.buggify("many cores") } else { cores(env) >= 8 }
+}
+
 /// Does work that mostly waits for the disk on several threads, so that its syncs overlap. Blocks.
 pub fn for_each_in_parallel<T: Sync>(env: &Env, items: &[T], work: impl Fn(&T) + Sync) {
     const THREADS_MAX: usize = 16;

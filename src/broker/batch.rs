@@ -15,6 +15,7 @@ use super::cache::{Cache, Scope};
 use super::delivery::{CONTROL, MEMBER, Note, OWN_SUBJECT};
 use super::endpoint::{Endpoint, flag};
 use super::format::{HAS_HEADERS, IN_SIDE, Message, Output};
+use super::holds::Holding;
 use super::hub::Hub;
 use super::kind::Kind;
 use super::matched::{Matched, Target, Verdict};
@@ -116,6 +117,8 @@ pub struct Batch {
     cache: Cache,
     rng: Rng,
     round: Round,
+    /// See [`Batch::begin_read`].
+    read: Round,
     stamp: u64,
     pub(super) messages: Vec<Message>,
     results: Vec<Rc<Matched>>,
@@ -207,6 +210,7 @@ impl Batch {
             cache: Cache::new(),
             rng: hub.rng(),
             round: hub.rounds.worker(),
+            read: hub.holds.reads.worker(),
             stamp: 1,
             messages: Vec::with_capacity(INPUT_PER_FLUSH / size_of::<Message>()),
             results: Vec::new(),
@@ -251,12 +255,21 @@ impl Batch {
 
     /// Begins a read of a client or leaf node. The batch [is full](Self::is_full) as soon as it
     /// [is held up](Self::is_held_up), so that no later operation can skip the wait or add to it.
+    /// If the server has holds, the reader must check each message against them.
     #[inline]
-    pub fn watch_congestion(&mut self, hub: &Hub) {
+    pub(crate) fn begin_read(&mut self, hub: &Hub) -> Option<Holding> {
         self.congestion = match hub.congested_link() {
             Some(_) => Congestion::Present,
             None => Congestion::Absent,
         };
+        self.read.begin(0);
+        hub.holds.holding()
+    }
+
+    /// Ends that read, after its flush.
+    #[inline]
+    pub(crate) fn end_read(&self) {
+        self.read.end();
     }
 
     /// Whether the reader has added output to a congested route or gateway, and must wait for it.
@@ -530,6 +543,11 @@ impl Batch {
                     let Some(at) = self.place(target) else { continue };
                     let touched = &mut self.touched[at as usize];
                     let endpoint = &touched.endpoint;
+                    if endpoint.flags() & flag::SILENT != 0
+                        && group.has_heard_member(first_asked, asked, &result.members)
+                    {
+                        continue;
+                    }
                     let sub = &target.subs[0];
                     let subject = result.delivers_as(target).unwrap_or(&published);
                     // Count the delivery now, so that a member whose maximum other publishers used

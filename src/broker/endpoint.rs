@@ -133,6 +133,8 @@ pub mod flag {
     pub(crate) const PARKED: u32 = 16384;
     /// The client may close without reading its answers, as MQTT's devices do.
     pub const READS_TO_END: u32 = 32768;
+    /// The server at the other end of the route seems to be dead.
+    pub const SILENT: u32 = 65536;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
 }

@@ -41,6 +41,8 @@ pub struct Hub {
     pub stats: ServerStats,
     /// Marks deliveries that worker threads have decided but not written yet.
     pub rounds: Rounds,
+    /// The subjects whose publishers wait.
+    pub(super) holds: super::holds::Holds,
     /// Limits the tasks that use the disk.
     pub(super) disk_turns: DiskTurns,
     /// The Raft groups that can go on while the disk stalls.
@@ -152,6 +154,7 @@ impl Hub {
             tasks,
             stats: ServerStats::default(),
             rounds: Rounds::default(),
+            holds: Default::default(),
             disk_turns: DiskTurns::new(DISK_TURNS.1),
             groups_in_memory: Arc::default(),
             no_stall: AtomicBool::new(false),

@@ -74,6 +74,11 @@ pub trait Announcer: Send + Sync {
     /// Called when this server creates an account. Must not take locks below [`Rank::Sublist`].
     fn introduce(&self, _: &Arc<Account>) {}
 
+    /// The routes of all accounts.
+    fn routes(&self) -> Vec<Arc<Endpoint>> {
+        Vec::new()
+    }
+
     /// Starts a [round trip](super::endpoint::Owner::round_trip) on each route of an account.
     fn round_trips(&self, _account: &str) -> Vec<oneshot::Receiver<()>> {
         Vec::new()
@@ -318,6 +323,11 @@ impl Interest {
         {
             announcer.tell(&self.account, &wishes);
         }
+    }
+
+    /// See [`Announcer::routes`].
+    pub(super) fn routes(&self) -> Vec<Arc<Endpoint>> {
+        self.announcer.upgrade().map(|announcer| announcer.routes()).unwrap_or_default()
     }
 
     /// See [`Announcer::round_trips`].

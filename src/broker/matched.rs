@@ -145,6 +145,14 @@ impl Group {
         asked == self.direct && members[self.start as usize..][..asked as usize].iter().any(remains)
     }
 
+    /// Whether one of the near members after attempt `asked` is not behind a [silent](flag::SILENT) route.
+    #[cold]
+    pub(super) fn has_heard_member(&self, first: u32, asked: u32, members: &[Target]) -> bool {
+        let later =
+            (asked + 1..self.near).map(|asked| &members[self.member(first, asked) as usize]);
+        later.filter_map(|it| it.endpoint.upgrade()).any(|it| it.flags() & flag::SILENT == 0)
+    }
+
     /// The index of the member to try after `asked` attempts that began at `first`.
     #[inline]
     pub(super) fn member(&self, first: u32, asked: u32) -> u32 {

@@ -17,6 +17,7 @@ pub mod endpoint;
 mod family;
 mod format;
 pub mod hash;
+pub(crate) mod holds;
 pub mod hub;
 pub mod interest;
 pub mod kind;

@@ -74,11 +74,22 @@ impl Requester {
         let waiting = self.waiting.lock();
         let find = |subject| waiting.get(str::from_utf8(subject).ok()?);
         if let Some(sender) = find(arrival.to).or_else(|| find(arrival.sub.subject())) {
-            let (to, reply) = (arrival.to.to_vec(), arrival.reply.to_vec());
-            // Fails only if the task has just stopped waiting.
-            let _ = sender.send(Reply { to, reply, payload: arrival.payload.to_vec() });
+            pass(arrival, sender);
         }
     }
+
+    /// Passes on the only reply of a request that is expected by a `name` in its reply subject, for
+    /// subjects that change on their way. Returns whether a task waited for it.
+    pub(crate) fn deliver_once(&self, name: &[u8], arrival: &Arrival<'_>) -> bool {
+        let sender = str::from_utf8(name).ok().and_then(|name| self.waiting.lock().remove(name));
+        sender.inspect(|sender| pass(arrival, sender)).is_some()
+    }
+}
+
+fn pass(arrival: &Arrival<'_>, to_task: &UnboundedSender<Reply>) {
+    let (to, reply) = (arrival.to.to_vec(), arrival.reply.to_vec());
+    // Fails only if the task has just stopped waiting.
+    let _ = to_task.send(Reply { to, reply, payload: arrival.payload.to_vec() });
 }
 
 impl Service for Requester {

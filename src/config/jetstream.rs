@@ -92,6 +92,10 @@ pub struct JetStreamOptions {
     pub sync_always: bool,
     /// The layout of Raft logs.
     pub raft_log: RaftLog,
+    /// The silence after which a server's groups look for other leaders.
+    pub failover_timeout: Duration,
+    /// Whether leaders are spread over the servers; `None` if only where no client notices.
+    pub balance_leaders: Option<bool>,
     /// Default domain by account (`default_js_domain`).
     pub account_default_domain: BTreeMap<String, String>,
 }
@@ -187,6 +191,8 @@ impl Default for JetStreamOptions {
             has_sync_interval: false,
             sync_always: false,
             raft_log: RaftLog::default(),
+            failover_timeout: Duration::from_millis(1250),
+            balance_leaders: None,
             account_default_domain: BTreeMap::new(),
         }
     }
@@ -288,6 +294,8 @@ fn field<'a>(
         Some(Key::PrevEncryptionKey) => js.old_key = cx.secret(typed)?.into(),
         Some(Key::Cipher) => js.cipher = Some(cipher(entry, block)?),
         Some(Key::RaftLog) => js.raft_log = raft_log(entry)?,
+        Some(Key::FailoverTimeout) => js.failover_timeout = failover_timeout(entry)?,
+        Some(Key::BalanceLeaders) => js.balance_leaders = balance_leaders(entry)?,
         Some(Key::ExtensionHint) => js.ext_hint = typed.text()?,
         Some(Key::Limits) => js.limits = limits(entry, block, cx)?,
         Some(Key::Tpm) => tpm(entry, block, js, cx)?,
@@ -375,6 +383,29 @@ fn raft_log(entry: Item<'_>) -> Result<RaftLog, ConfigError> {
         Ok("shared") => Ok(RaftLog::Shared),
         _ => Err(entry.error(format!(
             "Expected 'shared' or 'per_group' for raft_log, got '{}'",
+            Plain(entry.value)
+        ))),
+    }
+}
+
+/// With less, one late pulse would start elections.
+fn failover_timeout(entry: Item<'_>) -> Result<Duration, ConfigError> {
+    Duration::try_from_secs_f64(entry.timeout("error parsing failover_timeout: ")?)
+        .ok()
+        .filter(|timeout| *timeout >= Duration::from_millis(750))
+        .ok_or_else(|| entry.error("failover_timeout must be at least \"750ms\""))
+}
+
+fn balance_leaders(entry: Item<'_>) -> Result<Option<bool>, ConfigError> {
+    if let ValueKind::Bool(on) = entry.kind() {
+        return Ok(Some(*on));
+    }
+    match entry.string().map(str::to_lowercase).as_deref() {
+        Ok("auto") => Ok(None),
+        Ok("true") => Ok(Some(true)),
+        Ok("false") => Ok(Some(false)),
+        _ => Err(entry.error(format!(
+            "Expected 'auto', 'true' or 'false' for balance_leaders, got '{}'",
             Plain(entry.value)
         ))),
     }

@@ -3,8 +3,8 @@
 //! A client may send any text, so beside the fields of valid JSON this looks for a key, then `:` or
 //! `=`, and then a value up to a quote, comma, brace or line end.
 
+use crate::base::json;
 use crate::base::sorted::SortedSet;
-use crate::wire::json;
 use std::ops::Range;
 
 const MASK: &[u8] = b"[REDACTED]";

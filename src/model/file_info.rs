@@ -2,10 +2,9 @@
 //! `server/filestore.go`.
 
 use super::{ConsumerConfig, StreamConfig, Time};
-use crate::base::json;
+use crate::base::json::{self, DecodeError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Error, Map, Value};
 
 /// `meta.inf` of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -50,7 +49,7 @@ impl FileStreamInfo {
     ///
     /// # Errors
     /// If the bytes are not JSON, or a field has the wrong type.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (head, config) = split(bytes, &["Created"])?;
         Ok(Self { created: head.created, config })
     }
@@ -66,7 +65,7 @@ impl FileConsumerInfo {
     ///
     /// # Errors
     /// If the bytes are not JSON, or a field has the wrong type.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (head, config) = split(bytes, &["Created", "Name"])?;
         Ok(Self { created: head.created, name: head.name, config })
     }
@@ -74,11 +73,16 @@ impl FileConsumerInfo {
 
 /// Decodes the fields listed in `head` as [`Head`] and the rest as the configuration. The split is
 /// case-sensitive, to tell `Name` from the configuration's `name`.
-fn split<T: DeserializeOwned>(bytes: &[u8], head: &[&str]) -> Result<(Head, T), Error> {
-    let mut document = match json::parse(bytes)? {
-        Value::Object(document) => document,
-        other => json::from_value(other)?,
+fn split<T: DeserializeOwned>(bytes: &[u8], head: &[&str]) -> Result<(Head, T), DecodeError> {
+    let Some(members) = json::check(bytes).ok().and_then(|()| json::members(bytes)) else {
+        // What is no object gets the reader's verdict.
+        return Ok((json::from_slice(bytes)?, json::from_slice(bytes)?));
     };
-    let head: Map<_, _> = head.iter().filter_map(|key| document.remove_entry(*key)).collect();
-    Ok((json::from_value(head.into())?, json::from_value(document.into())?))
+    let object = |is_head: bool| {
+        let own = members.iter().filter(|(key, _)| head.contains(&key.as_str()) == is_head);
+        let own: Vec<_> =
+            own.map(|(key, value)| [&json::compact(key)[..], b":", value].concat()).collect();
+        [&b"{"[..], &own.join(&b','), b"}"].concat()
+    };
+    Ok((json::from_slice(&object(true))?, json::from_slice(&object(false))?))
 }

@@ -88,6 +88,9 @@ pub struct ConsumerState {
     /// Redelivery counts by stream sequence.
     #[serde(skip_serializing_if = "is_zero", serialize_with = "by_text")]
     pub redelivered: BTreeMap<u64, u64>,
+    /// Up to this sequence, only the last message of each subject is to be delivered.
+    #[serde(skip)]
+    pub selected_seq: u64,
 }
 
 impl ConsumerState {
@@ -96,6 +99,7 @@ impl ConsumerState {
         for pair in [&mut self.delivered, &mut self.ack_floor] {
             pair.stream_seq = pair.stream_seq.min(last_seq);
         }
+        self.selected_seq = self.selected_seq.min(last_seq);
         self.pending.retain(|seq, _| *seq <= last_seq);
         self.redelivered.retain(|seq, _| *seq <= last_seq);
     }

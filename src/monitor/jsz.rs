@@ -15,6 +15,7 @@ use crate::jetstream::{JetStream, JsAccount};
 use crate::model::{StreamConfig, StreamState, Time as Created};
 use serde::Serialize;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Default number of accounts per page.
 const PAGE: i64 = 1024;
@@ -40,9 +41,20 @@ struct Jsz {
     bytes: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     meta_cluster: Option<MetaCluster>,
+    /// Only in a cluster, and on request: upstream has no such field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_balancing: Option<Balancing>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     account_details: Vec<AccountDetail>,
     total: usize,
+}
+
+#[derive(Debug, Serialize)]
+struct Balancing {
+    /// Why it is off, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    off: Option<String>,
+    moves: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -103,6 +115,7 @@ struct Wanted<'a> {
     stream_leader_only: bool,
     /// Include Raft group names and this server's leader counts.
     raft: bool,
+    balancing: bool,
     /// The most consumers of an account to report; 0 for all. Upstream has no such pages.
     consumer_limit: usize,
     /// The stream and the consumer with which a page begins. They need not exist.
@@ -124,6 +137,7 @@ impl<'a> Wanted<'a> {
             leader_only: query.bool("leader-only")?,
             stream_leader_only: query.bool("stream-leader-only")?,
             raft: query.bool("raft")?,
+            balancing: query.bool("balancing")?,
             consumer_limit: usize::try_from(query.int("consumer-limit")?).unwrap_or(0),
             consumer_from: from.split_once('.').unwrap_or((from, "")),
         };
@@ -192,6 +206,12 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
         limits: Some(Limits::of(&ctx.options.load().limits)),
         total: accounts.len(),
         meta_cluster: MetaCluster::of(jetstream),
+        leader_balancing: jetstream.cluster().filter(|_| wanted.balancing).map(|cluster| {
+            Balancing {
+                off: cluster.node.why_not_balancing(),
+                moves: cluster.node.balance.moves.load(Ordering::Relaxed),
+            }
+        }),
         ..head
     };
     for stream in accounts.iter().flat_map(|account| account.streams()) {

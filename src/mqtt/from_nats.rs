@@ -12,8 +12,8 @@ use super::retained::Storing;
 use super::session::table::Sessions;
 use super::{AT_ONCE, Mqtt, OfAccount, Pace};
 use crate::base::limits::QUEUED_PER_ACCOUNT;
+use crate::base::queue::{Full, ONE_LINE, Worker};
 use crate::base::text::quote;
-use crate::base::turns::{Pushed, Turns};
 use crate::broker::endpoint::Postponed;
 use crate::broker::{Account, Endpoint, Post, service};
 use crate::conn::client::{Client, Devices};
@@ -27,12 +27,6 @@ use std::sync::{Arc, Weak};
 /// With so many messages or bytes before its own, a publisher waits until that is stored.
 const BUSY: (usize, usize) = (1024, QUEUED_PER_ACCOUNT / 4);
 const MESSAGE_ID: &[u8] = b"Nats-Msg-Id";
-
-pub(super) type Queue = Turns<Waiting>;
-
-pub(super) fn queue() -> Queue {
-    Turns::new(QUEUED_PER_ACCOUNT)
-}
 
 /// A message that is not stored yet.
 #[derive(Debug)]
@@ -162,8 +156,8 @@ impl Devices for Mqtt {
         {
             extras.add(Property::ResponseTopic(&topic));
         }
-        let queue = &of_account.from_nats;
-        let is_busy = queue.length().0 >= BUSY.0 || queue.bytes() >= BUSY.1;
+        let load = of_account.from_nats.load();
+        let is_busy = load.waiting >= BUSY.0 || load.bytes >= BUSY.1;
         let waiting = Waiting {
             origin: origin.clone(),
             wishes,
@@ -175,15 +169,15 @@ impl Devices for Mqtt {
             _publisher_waits: is_busy.then(|| from.endpoint.postpone()),
         };
         let bytes = 2 * subject.len() + 2 * reply.len() + block.len() + payload.len();
-        match queue.push("", waiting, bytes) {
-            Pushed::Waits => {}
-            Pushed::Refused => origin.refuse_later(Refusal {
+        match of_account.from_nats.try_push(ONE_LINE, waiting, bytes, QUEUED_PER_ACCOUNT) {
+            Ok(None) => {}
+            Err(Full) => origin.refuse_later(Refusal {
                 status: 429,
                 code: ApiError::TOO_MANY_REQUESTS,
                 description: "too many messages wait to be stored".to_owned(),
             }),
-            Pushed::MustWork => {
-                let (work, steps) = (work(of_account.clone()), account.long_steps.clone());
+            Ok(Some(worker)) => {
+                let (work, steps) = (work(of_account.clone(), worker), account.long_steps.clone());
                 ctx.tasks.spawn_abortable(steps.admit(Box::pin(work)));
             }
         }
@@ -197,12 +191,12 @@ fn topic_of(subject: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Stores messages until none waits.
-async fn work(of_account: Arc<OfAccount>) {
-    let (queue, mut pace) = (&of_account.from_nats, None);
-    while let Some(first) = queue.pop() {
+async fn work(of_account: Arc<OfAccount>, mut worker: Worker<Waiting>) {
+    let mut pace = None;
+    while let Some(first) = worker.next() {
         let (ctx, account) = (first.origin.client.ctx().clone(), first.origin.account.clone());
         let opened = of_account.sessions(&ctx, &account).await;
-        let further = std::iter::from_fn(|| queue.pop_further());
+        let further = std::iter::from_fn(|| worker.join(ONE_LINE, |_| true));
         let batch: Vec<Waiting> = [first].into_iter().chain(further).take(AT_ONCE).collect();
         match opened {
             Ok(sessions) => store(&sessions, &batch).await,

@@ -42,6 +42,7 @@ pub use connection::{serve, serve_upgraded};
 
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::queue::Queue;
 use crate::base::tasks;
 use crate::base::{Clock, Mono};
 use crate::broker::{Account, CloseReason, Endpoint, Hub};
@@ -80,7 +81,7 @@ pub struct Mqtt {
 struct OfAccount {
     /// Its first client opens them.
     sessions: OnceCell<Arc<Sessions>>,
-    from_nats: from_nats::Queue,
+    from_nats: Queue<from_nats::Waiting>,
 }
 
 impl OfAccount {
@@ -116,8 +117,7 @@ impl Mqtt {
     }
 
     fn of(&self, account: &Account) -> Arc<OfAccount> {
-        let new =
-            || Arc::new(OfAccount { sessions: OnceCell::new(), from_nats: from_nats::queue() });
+        let new = || Arc::new(OfAccount { sessions: OnceCell::new(), from_nats: Queue::new(1) });
         self.accounts.lock().entry_ref(&*account.name).or_insert_with(new).clone()
     }
 

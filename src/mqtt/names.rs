@@ -46,6 +46,7 @@ pub(super) fn published(qos: Qos) -> &'static [u8] {
 
 const SUBJECT: &[u8] = b"Nmqtt-Subject";
 const RELEASED: &[u8] = b"Nmqtt-PubRel";
+const CONNECTION: &[u8] = b"Nmqtt-Connection";
 const HOME: &[u8] = b"Nmqtt-Domain";
 const RELEASED_MESSAGE: &[u8] = b"Nmqtt-Released";
 
@@ -66,6 +67,18 @@ pub(super) fn read_unreleased(block: &[u8]) -> Option<(u8, &[u8])> {
     let subject = headers::value(block, SUBJECT).filter(|subject| !subject.is_empty())?;
     let flags = published.get(1).and_then(|flags| char::from(*flags).to_digit(16)).unwrap_or(0);
     (published.first() == Some(&b'2')).then_some((flags as u8, subject))
+}
+
+/// Adds the number of its connection to [`unreleased`] headers, if that has one.
+pub(super) fn mark_connection(block: &mut Vec<u8>, number: Option<u64>) {
+    if let Some(number) = number {
+        headers::append(block, CONNECTION, itoa::Buffer::new().format(number).as_bytes());
+    }
+}
+
+/// The number in [that mark](mark_connection).
+pub(super) fn marked_connection(block: &[u8]) -> Option<u64> {
+    headers::value(block, CONNECTION).and_then(crate::base::text::parse_u64)
 }
 
 /// Gives the stored copy of a released message an id: the sequence that it had while unreleased. The

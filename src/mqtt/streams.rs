@@ -3,6 +3,7 @@
 use super::api::{Api, ApiError, Get, Nothing, kind, unless};
 use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
 use crate::base::duration::GoDuration;
+use crate::base::json::Decoder;
 use crate::base::limits::MQTT_LISTED_STREAMS_MAX;
 use crate::base::net::Net;
 use crate::config::options::Options;
@@ -10,7 +11,6 @@ use crate::model::{
     AckPolicy, ConsumerConfig, DeliverPolicy, DiscardPolicy, RetentionPolicy, StreamConfig,
     short_hash,
 };
-use crate::wire::json::Decoder;
 use crate::wire::mqtt::topic;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -19,6 +19,7 @@ use super::resolver::directory::Directory;
 use crate::auth::claims::{self, Account, Claims};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::Env;
+use crate::base::queue::{Full, ONE_LINE, Queue, Worker};
 use crate::broker;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
@@ -32,7 +33,6 @@ use serde_json::value::RawValue;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// A subject, the queue group of the server's subscription, and what to do.
 type Route<'a> = (&'a [u8], &'a [u8], Ask);
@@ -90,18 +90,15 @@ struct Request {
     subject: String,
     reply: Vec<u8>,
     payload: Vec<u8>,
-    /// Its share of [`Requests::room`].
-    _room: OwnedSemaphorePermit,
 }
 
 /// The service that queues requests. One task answers them in order.
 #[derive(Debug)]
 pub(super) struct Requests {
+    operator: Weak<Operator>,
     account: Arc<BrokerAccount>,
     endpoint: OnceLock<Arc<Endpoint>>,
-    queue: mpsc::UnboundedSender<Request>,
-    /// The bytes that the queue may still take.
-    room: Arc<Semaphore>,
+    queue: Queue<Request>,
     /// Dropped requests that the log has not reported yet.
     dropped: AtomicUsize,
     /// Queued parts of a `PACK` response.
@@ -116,15 +113,14 @@ pub(super) struct Requests {
 impl Operator {
     /// Answers requests in the system account from now on.
     pub fn serve_requests(self: &Arc<Self>, system: &Arc<BrokerAccount>) {
-        let (queue, mut waiting) = mpsc::unbounded_channel();
         let hub = &self.hub;
         let inbox = format!("$SYS._INBOX.{:016x}.", hub.rng().next_u64());
         let requester = Requester::new(hub, Hears::Account);
         let requests = Arc::new(Requests {
+            operator: Arc::downgrade(self),
             account: system.clone(),
             endpoint: OnceLock::new(),
-            queue,
-            room: Arc::new(Semaphore::new(QUEUED_MAX)),
+            queue: Queue::new(1),
             dropped: AtomicUsize::new(0),
             merges: AtomicUsize::new(0),
             _responses: requester.listen(system, &format!("{inbox}*")),
@@ -137,25 +133,25 @@ impl Operator {
         endpoint.set_flag(flag::NO_ECHO, true);
         let _ = self.requests.set(requests.clone());
         self.subscribe_requests();
-        let operator = self.clone();
-        hub.tasks.spawn_abortable(async move {
-            let mut reported = None;
-            while let Some(request) = waiting.recv().await {
-                if request.ask == Ask::Merge {
-                    requests.merges.fetch_sub(1, Ordering::Relaxed);
-                }
-                operator.answer(&requests, request).await;
-                let second = Some(operator.now_s());
-                if (reported != second || waiting.is_empty())
-                    && let dropped @ 1.. = requests.dropped.swap(0, Ordering::Relaxed)
-                {
-                    reported = second;
-                    operator.log().warn(format_args!(
-                        "Dropped {dropped} claims requests: too many were waiting"
-                    ));
-                }
+    }
+
+    /// Answers requests until none waits.
+    async fn work_off(self: Arc<Self>, requests: Arc<Requests>, worker: Worker<Request>) {
+        let mut reported = None;
+        for request in worker {
+            if request.ask == Ask::Merge {
+                requests.merges.fetch_sub(1, Ordering::Relaxed);
             }
-        });
+            self.answer(&requests, request).await;
+            let second = Some(self.now_s());
+            if (reported != second || requests.queue.load().waiting == 0)
+                && let dropped @ 1.. = requests.dropped.swap(0, Ordering::Relaxed)
+            {
+                reported = second;
+                self.log()
+                    .warn(format_args!("Dropped {dropped} claims requests: too many were waiting"));
+            }
+        }
     }
 
     /// Subscribes to the requests that the resolver answers, and unsubscribes from the others.
@@ -549,27 +545,29 @@ impl Service for Requests {
             if ask != Ask::Merge && arrival.sender(by) == Sender::Answer {
                 continue;
             }
-            let size = if ask == Ask::Merge {
+            let (bytes, bytes_max) = if ask == Ask::Merge {
                 // A `PACK` response takes no room, or the end of a large one would never arrive.
                 // This server asks for the next one only when it has merged the last.
                 self.merges.fetch_add(1, Ordering::Relaxed);
-                0
+                (0, usize::MAX)
             } else {
-                let subjects = arrival.subject.len() + arrival.reply.len();
-                (size_of::<Request>() + subjects + arrival.payload.len()).min(QUEUED_MAX)
+                (arrival.subject.len() + arrival.reply.len() + arrival.payload.len(), QUEUED_MAX)
             };
-            let Ok(room) = self.room.clone().try_acquire_many_owned(size as u32) else {
-                self.dropped.fetch_add(1, Ordering::Relaxed);
-                continue;
-            };
-            // Fails only at shutdown, when the task is gone.
-            let _ = self.queue.send(Request {
+            let request = Request {
                 ask,
                 subject: String::from_utf8_lossy(arrival.subject).into_owned(),
                 reply: arrival.reply.to_vec(),
                 payload: arrival.payload.to_vec(),
-                _room: room,
-            });
+            };
+            match self.queue.try_push(ONE_LINE, request, bytes, bytes_max) {
+                Ok(None) => {}
+                Ok(Some(worker)) => {
+                    let Some(operator) = self.operator.upgrade() else { return };
+                    let work = operator.clone().work_off(self.clone(), worker);
+                    operator.hub.tasks.spawn_abortable(work);
+                }
+                Err(Full) => _ = self.dropped.fetch_add(1, Ordering::Relaxed),
+            }
         }
     }
 }

@@ -165,6 +165,7 @@ impl Server {
         let afar = options.gateway.gateways.iter().filter(|remote| remote.name != cluster);
         let setting = Setting {
             expected: options.routes.len() + afar.map(|remote| remote.urls.len()).sum::<usize>(),
+            has_gateways: options.gateway.port != 0,
             own: Peer {
                 name: self.name().to_owned(),
                 id: self.id(),

@@ -58,10 +58,23 @@ pub struct Ids {
     hasher: DefaultHashBuilder,
     /// By sequence.
     entries: VecDeque<KnownId>,
-    /// The number of entries removed from the front so far.
-    gone: u64,
-    /// The absolute number of each id's latest entry; subtract `gone` to index `entries`.
-    latest: HashTable<u64>,
+    /// The number of entries removed from the front so far; it wraps around.
+    gone: u32,
+    /// Each id's latest entry.
+    latest: HashTable<Slot>,
+}
+
+/// Holds its own hash, so that a growing table need not look at the entries.
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    hash: u32,
+    /// The entry's index, plus [`Ids::gone`].
+    number: u32,
+}
+
+/// The table looks at the lowest and the highest bits.
+fn widened(hash: u32) -> u64 {
+    u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 impl Ids {
@@ -71,13 +84,14 @@ impl Ids {
             return None;
         }
         let digest = digest(id);
-        let hash = self.hasher.hash_one(digest);
-        let entry = self.entry(*self.latest.find(hash, |it| self.entry(*it).digest == digest)?);
+        let hash = self.hasher.hash_one(digest) as u32;
+        let is_it = |it: &Slot| it.hash == hash && self.entry(it).digest == digest;
+        let entry = self.entry(self.latest.find(widened(hash), is_it)?);
         (now_ns.saturating_sub(entry.time_ns) < window_ns).then_some(entry.seq)
     }
 
-    fn entry(&self, number: u64) -> KnownId {
-        self.entries[(number - self.gone) as usize]
+    fn entry(&self, slot: &Slot) -> KnownId {
+        self.entries[slot.number.wrapping_sub(self.gone) as usize]
     }
 
     /// Remembers that an id was stored as `seq`, the last message, if the window is positive.
@@ -90,13 +104,13 @@ impl Ids {
 
     fn push(&mut self, new: KnownId) {
         let Self { hasher, entries, gone, latest } = self;
-        let (number, hash) = (*gone + entries.len() as u64, hasher.hash_one(new.digest));
+        let (number, hash) =
+            (gone.wrapping_add(entries.len() as u32), hasher.hash_one(new.digest) as u32);
         entries.push_back(new);
-        let at = |number: &u64| entries[(*number - *gone) as usize].digest;
-        match latest.find_mut(hash, |number| at(number) == new.digest) {
-            Some(known) => *known = number,
-            None => drop(latest.insert_unique(hash, number, |number| hasher.hash_one(at(number)))),
-        }
+        let is_it = |it: &Slot| {
+            it.hash == hash && entries[it.number.wrapping_sub(*gone) as usize].digest == new.digest
+        };
+        latest.entry(widened(hash), is_it, |it| widened(it.hash)).insert(Slot { hash, number });
     }
 
     /// Adds the ids of any messages. One that is known stays as it is.
@@ -127,13 +141,14 @@ impl Ids {
             if now_ns.saturating_sub(first.time_ns) < window_ns {
                 return Some(first.time_ns.saturating_add(window_ns));
             }
-            let (hash, number) = (self.hasher.hash_one(first.digest), self.gone);
+            let (hash, number) = (self.hasher.hash_one(first.digest) as u32, self.gone);
             // Keep the id if it has a newer entry.
-            if let Ok(entry) = self.latest.find_entry(hash, |known| *known == number) {
+            if let Ok(entry) = self.latest.find_entry(widened(hash), |known| known.number == number)
+            {
                 entry.remove();
             }
             self.entries.pop_front();
-            self.gone += 1;
+            self.gone = self.gone.wrapping_add(1);
         }
         // The set is empty: release the memory left from a burst.
         self.entries = VecDeque::new();
@@ -143,7 +158,7 @@ impl Ids {
 
     /// The memory that the ids need, in bytes.
     pub fn bytes(&self) -> usize {
-        self.entries.len() * (size_of::<KnownId>() + size_of::<u64>())
+        self.entries.len() * (size_of::<KnownId>() + size_of::<Slot>())
     }
 }
 
@@ -157,7 +172,7 @@ mod tests {
         #[test]
         fn follows_a_map(steps in prop::collection::vec(("[a-e]", 0..4i64), 0..80)) {
             const WINDOW: i64 = 7;
-            let mut ids = Ids::default();
+            let mut ids = Ids { gone: u32::MAX - 20, ..Ids::default() };
             let mut model = BTreeMap::<String, (u64, i64)>::new();
             let mut now = 0;
             for (seq, (id, pause)) in (1..).zip(steps) {

@@ -6,8 +6,10 @@
 pub mod archive;
 pub mod commit;
 pub mod consumer;
+pub(crate) mod digest;
 pub mod file;
 pub mod ids;
+pub mod limits;
 pub mod lookahead;
 pub mod memory;
 pub mod message;

@@ -7,6 +7,7 @@
 
 use super::file::record::SEQ_MAX;
 use super::ids::{Ids, KnownId};
+use super::limits::Limits;
 use super::schedules::Schedules;
 use super::sources::{SourceState, Sources};
 use super::stream_state::DeleteBlock;
@@ -17,6 +18,9 @@ use crate::wire::subject;
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;
+
+/// A time at which no message has expired.
+pub const NO_TIME: i64 = 0;
 
 /// Why a store refused an operation.
 #[derive(Debug, thiserror::Error)]
@@ -269,11 +273,13 @@ pub trait StreamStore: Send {
     fn footprint(&self) -> usize {
         0
     }
-    /// Checks a message against the `DiscardPolicy::New` limits without storing it.
+    /// The limits of its configuration.
+    fn limits(&self) -> Limits;
+    /// Checks a message against `limits` under `DiscardPolicy::New`, without storing it.
     ///
     /// # Errors
     /// If a limit refuses the message.
-    fn admit(&mut self, message: &NewMessage<'_>) -> Result<(), StoreError>;
+    fn admit(&mut self, message: &NewMessage<'_>, limits: &Limits) -> Result<(), StoreError>;
     /// Stores a message with the next sequence, unless a limit refuses it; returns the sequence.
     fn store(&mut self, message: NewMessage<'_>, now_ns: i64) -> Result<u64, StoreError>;
     /// Stores a message as `seq`, which must be the next sequence or 0 (meaning the next). `check`
@@ -289,6 +295,11 @@ pub trait StreamStore: Send {
     /// Skips the next sequence; `seq` must be that sequence or 0. `no_interest` means that a
     /// message was dropped for lack of consumer interest, which updates the last timestamp.
     fn skip(&mut self, seq: u64, now_ns: i64, no_interest: bool) -> Result<u64, StoreError>;
+    /// Skips the next sequence for a message with an id, which no consumer wants. A store that
+    /// outlives a crash still knows the id after one.
+    fn skip_with_id(&mut self, _message: NewMessage<'_>, time_ns: i64) -> Result<u64, StoreError> {
+        self.skip(0, time_ns, true)
+    }
     /// Skips `count` sequences starting at `seq`, which must be the next one or 0 (meaning the
     /// next).
     fn skip_many(&mut self, seq: u64, count: u64, now_ns: i64) -> Result<(), StoreError>;

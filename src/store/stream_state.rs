@@ -146,7 +146,7 @@ pub enum DecodeError {
     Corrupt,
     /// The bytes are neither the encoding nor JSON.
     #[error("bad stream state encoding")]
-    Json(#[from] serde_json::Error),
+    Json(#[from] json::DecodeError),
 }
 
 impl EncodedStreamState {

@@ -2,7 +2,7 @@
 
 use super::System;
 use super::message::{Body, Encoding, Message};
-use super::queues::{Job, Lane};
+use super::queues::{Job, Place};
 use crate::base::json;
 use crate::base::limits::EVENTS_BEHIND;
 use crate::base::tasks;
@@ -183,7 +183,7 @@ impl Observer for System {
     fn backlog(&self) -> Option<OwnedNotified> {
         // Made first, so that it hears of an outbox that empties right after the look.
         let emptied = self.outbox_emptied.clone().notified_owned();
-        (self.outbox.length().0 >= EVENTS_BEHIND).then_some(emptied)
+        (self.outbox.load().waiting >= EVENTS_BEHIND).then_some(emptied)
     }
 
     fn traced(&self, trace: &Arc<Trace>) {
@@ -198,14 +198,14 @@ impl Observer for System {
             body: Body::with_server(&trace.report()),
         };
         // Other accounts' traces continue in the system account if its exports allow that.
-        self.queue(Lane::Of(&trace.account.name), Job::Publish(report));
+        self.queue(Place::Of(&trace.account.name), Job::Publish(report));
     }
 }
 
 impl SystemPublisher for System {
     fn publish_for(&self, account: &str, subject: &str, payload: Vec<u8>) {
         let message = self.message(subject, Body::Plain(payload));
-        self.queue(Lane::Of(account), Job::PublishFor(account.to_owned(), message));
+        self.queue(Place::Of(account), Job::PublishFor(account.to_owned(), message));
     }
 }
 

@@ -1,9 +1,9 @@
 //! Encodes system messages and publishes them in order.
 
 use super::System;
-use super::queues::{Job, Lane};
+use super::queues::{Job, Place};
 use crate::base::json;
-use crate::base::turns::Pushed;
+use crate::base::queue::{ONE_LINE, Worker};
 use crate::broker::{Account, Post, service};
 use crate::config::feature_flags;
 use crate::jetstream::plan::extensions;
@@ -149,34 +149,32 @@ impl System {
     /// Publishes a message after those that came before it in its account. Returns at once if
     /// another thread is publishing.
     pub(super) fn send(&self, message: Message) {
-        if self.enqueue(message) {
-            self.publish_waiting();
+        if let Some(worker) = self.enqueue(message) {
+            self.publish_waiting(worker);
         }
     }
 
     /// [`System::send`] from within a delivery.
     pub(super) fn send_later(&self, message: Message) {
-        if self.enqueue(message)
+        if let Some(worker) = self.enqueue(message)
             && let Some(system) = self.me.upgrade()
         {
-            self.ctx.tasks.spawn(async move { system.publish_waiting() });
+            self.ctx.tasks.spawn(async move { system.publish_waiting(worker) });
         }
     }
 
-    /// Returns whether the caller must publish what is in the outbox.
-    fn enqueue(&self, message: Message) -> bool {
+    /// Returns a worker if the caller must publish what is in the outbox.
+    fn enqueue(&self, message: Message) -> Option<Worker<Message>> {
         if message.account.is_system {
-            return self.outbox.push("", message, 0) == Pushed::MustWork;
+            return self.outbox.push(&[ONE_LINE], message, 0);
         }
         let account = message.account.clone();
-        self.queue(Lane::Of(&account.name), Job::Publish(message));
-        false
+        self.queue(Place::Of(&account.name), Job::Publish(message));
+        None
     }
 
-    fn publish_waiting(&self) {
-        while let Some(message) = self.outbox.pop() {
-            self.publish(&message);
-        }
+    fn publish_waiting(&self, worker: Worker<Message>) {
+        worker.for_each(|message| self.publish(&message));
         self.outbox_emptied.notify_waiters();
     }
 
@@ -220,6 +218,7 @@ impl System {
         let (mut metadata, names) = (options.metadata(), Vec::from_iter(extensions::supported()));
         if info.jetstream && !names.is_empty() {
             metadata.insert(extensions::SERVER_KEY.to_owned(), names.join(","));
+            metadata.insert(crate::jetstream::plan::peers::STAMPS_KEY.to_owned(), "1".to_owned());
         }
         json::compact(&ServerInfo {
             name: &info.server_name,

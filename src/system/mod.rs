@@ -33,8 +33,8 @@ pub use control::{Control, Reloaded};
 
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::queue::{Load, Queue};
 use crate::base::sorted::SortedMap;
-use crate::base::turns::Turns;
 use crate::base::weak_map::WeakMap;
 use crate::broker::{Account, Endpoint, Hears, Requester, Service, Subscription, service};
 use crate::conn::{Context, Observer};
@@ -57,7 +57,7 @@ pub struct System {
     account: Arc<Account>,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The system account's own messages, in the order in which they are published.
-    outbox: Turns<Message>,
+    outbox: Queue<Message>,
     outbox_emptied: Arc<Notify>,
     sequence: AtomicU64,
     queues: Queues,
@@ -90,7 +90,7 @@ impl System {
             control,
             account,
             endpoint: OnceLock::new(),
-            outbox: Turns::new(usize::MAX),
+            outbox: Queue::new(1),
             outbox_emptied: Arc::default(),
             sequence: AtomicU64::new(0),
             queues: Queues::default(),
@@ -181,13 +181,15 @@ impl System {
 
 impl SystemQueues for System {
     fn lengths(&self) -> Vec<(&'static str, QueueLength)> {
-        let length = |(pending, in_progress)| QueueLength { pending, in_progress };
+        let length = |loads: &[Load]| QueueLength {
+            pending: loads.iter().map(|load| load.waiting).sum(),
+            in_progress: loads.iter().map(|load| load.busy).sum(),
+        };
         let Queues { quick, slow, of_accounts } = &self.queues;
-        let (own, others) = (slow.length(), of_accounts.length());
         vec![
-            ("System sendQ", length(self.outbox.length())),
-            ("System recvQ", length((own.0 + others.0, own.1 + others.1))),
-            ("System recvQ Pings", length(quick.length())),
+            ("System sendQ", length(&[self.outbox.load()])),
+            ("System recvQ", length(&[slow.load(), of_accounts.load()])),
+            ("System recvQ Pings", length(&[quick.load()])),
         ]
     }
 }

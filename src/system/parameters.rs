@@ -1,9 +1,9 @@
 //! Parses the JSON of system requests: server filters and request options.
 
+use crate::base::json;
 use crate::base::limits::SYSTEM_REQUEST_TEXT_MAX;
 use crate::conn::Context;
 use crate::monitor::documents::Query;
-use crate::wire::json;
 
 /// A request field. `query` is the matching HTTP parameter; empty if there is none.
 #[derive(Debug)]
@@ -128,6 +128,7 @@ pub(super) const JSZ: Form = form(
         field("limit", "limit", Kind::Number),
         field("raft", "raft", Kind::Switch),
         field("stream_leader_only", "stream-leader-only", Kind::Switch),
+        field("balancing", "balancing", Kind::Switch),
         field("consumer_limit", "consumer-limit", Kind::Number),
         field("consumer_from", "consumer-from", Kind::Text),
     ],

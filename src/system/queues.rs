@@ -7,7 +7,7 @@ use super::System;
 use super::message::Message;
 use super::requests::Request;
 use crate::base::limits::{QUEUED_FOR_SYSTEM, QUEUED_PER_ACCOUNT, SYSTEM_WORKERS_MAX};
-use crate::base::turns::{Pushed, Turns};
+use crate::base::queue::{Full, Queue, Worker};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Job {
 
 /// Where a job waits.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Lane<'a> {
+pub(super) enum Place<'a> {
     /// Requests of the system account that are answered from memory.
     Quick,
     /// Those that may wait for the disk or produce large responses.
@@ -47,43 +47,41 @@ pub(super) enum Lane<'a> {
 
 #[derive(Debug)]
 pub(super) struct Queues {
-    pub quick: Turns<Job>,
-    pub slow: Turns<Job>,
-    pub of_accounts: Turns<Job>,
+    pub quick: Queue<Job>,
+    pub slow: Queue<Job>,
+    pub of_accounts: Queue<Job>,
 }
 
 impl Default for Queues {
     fn default() -> Self {
         Self {
-            quick: Turns::new(QUEUED_FOR_SYSTEM),
-            slow: Turns::new(QUEUED_FOR_SYSTEM),
-            of_accounts: Turns::with_workers(QUEUED_PER_ACCOUNT, SYSTEM_WORKERS_MAX),
+            quick: Queue::new(1),
+            slow: Queue::new(1),
+            of_accounts: Queue::new(SYSTEM_WORKERS_MAX),
         }
     }
 }
 
-type Pick = fn(&Queues) -> &Turns<Job>;
-
 impl System {
-    /// Queues a job, or drops it if its lane is full.
-    pub(super) fn queue(&self, lane: Lane<'_>, job: Job) {
-        let (pick, owner): (Pick, &str) = match lane {
-            Lane::Quick => (|queues| &queues.quick, &self.account.name),
-            Lane::Slow => (|queues| &queues.slow, &self.account.name),
-            Lane::Of(account) => (|queues| &queues.of_accounts, account),
+    /// Queues a job, or drops it if its line is full.
+    pub(super) fn queue(&self, place: Place<'_>, job: Job) {
+        let (queue, owner, bytes_max) = match place {
+            Place::Quick => (&self.queues.quick, &*self.account.name, QUEUED_FOR_SYSTEM),
+            Place::Slow => (&self.queues.slow, &*self.account.name, QUEUED_FOR_SYSTEM),
+            Place::Of(account) => (&self.queues.of_accounts, account, QUEUED_PER_ACCOUNT),
         };
         let bytes = match &job {
             Job::Respond(request) => request.bytes(),
             Job::Publish(message) | Job::PublishFor(_, message) => message.bytes(),
         };
-        match pick(&self.queues).push(owner, job, bytes) {
-            Pushed::Waits => {}
-            Pushed::MustWork => {
+        match queue.try_push(owner.as_bytes(), job, bytes, bytes_max) {
+            Ok(None) => {}
+            Ok(Some(worker)) => {
                 if let Some(system) = self.me.upgrade() {
-                    self.ctx.tasks.spawn_blocking(move || system.work_off(pick));
+                    self.ctx.tasks.spawn_blocking(move || system.work_off(worker));
                 }
             }
-            Pushed::Refused => self.warn_dropped(owner),
+            Err(Full) => self.warn_dropped(owner),
         }
     }
 
@@ -97,9 +95,8 @@ impl System {
         }
     }
 
-    fn work_off(self: &Arc<Self>, pick: Pick) {
-        let mut owner = None;
-        while let Some(job) = pick(&self.queues).pop_after(&mut owner) {
+    fn work_off(self: &Arc<Self>, worker: Worker<Job>) {
+        for job in worker {
             if let Some(account) = job.adds_to_backlog() {
                 self.warn_dropped(account);
                 continue;

@@ -5,7 +5,7 @@ use super::elsewhere;
 use super::inbox::INBOX;
 use super::message::{Body, Encoding, Message};
 use super::parameters::{self as form, Form, Parameters};
-use super::queues::{Job, Lane};
+use super::queues::{Job, Place};
 use super::subscribers::{NSUBS, counted_account};
 use crate::base::json;
 use crate::base::limits::SYSTEM_DOCUMENT_MAX;
@@ -286,9 +286,9 @@ impl Service for System {
             }
             let tenant = request.tenant.clone();
             let lane = match (&tenant, kind) {
-                (Some(account), _) => Lane::Of(account),
-                (_, Kind::Document(_) | Kind::Subscribers | Kind::LocalSubscribers) => Lane::Slow,
-                _ => Lane::Quick,
+                (Some(account), _) => Place::Of(account),
+                (_, Kind::Document(_) | Kind::Subscribers | Kind::LocalSubscribers) => Place::Slow,
+                _ => Place::Quick,
             };
             self.queue(lane, Job::Respond(request));
         }

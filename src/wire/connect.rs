@@ -1,6 +1,6 @@
 //! The options of a `CONNECT`.
 
-use super::json::{self, fold};
+use crate::base::json::{self, fold};
 use crate::base::secret::Secret;
 
 /// The options of a client's `CONNECT`. Fields that a `CONNECT` leaves out keep their values, so a

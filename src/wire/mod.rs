@@ -5,7 +5,6 @@ pub(crate) mod ack;
 pub mod connect;
 pub mod headers;
 pub mod info;
-pub mod json;
 pub mod line;
 pub mod mqtt;
 pub mod parser;

@@ -160,6 +160,24 @@ fn a_message_that_a_leader_of_upstream_gave_up_gets_its_letter_from_ours() {
 }
 
 #[test]
+fn a_hold_ends_when_a_server_of_upstream_has_taken_over() {
+    let Some(upstream) = oracle::binary() else { return };
+    let servers = mixed(&upstream);
+    let mut s = Scene::new(&servers[OURS], "file", 3);
+    s.stream(&json!({}));
+    // A hold that nobody ends is counted. A slow election has that effect too, so one good move suffices.
+    let timeouts = || metric(&servers[OURS], "nats_raft_hold_timeouts_total");
+    eventually("a hold ends before its limit", || {
+        s.move_leader("STREAM", OURS);
+        s.publish("a");
+        let before = timeouts();
+        s.move_leader("STREAM", THEIRS);
+        s.publish("a");
+        (timeouts() == before).then_some(())
+    });
+}
+
+#[test]
 fn a_cluster_that_used_all_three_goes_back_with_nothing_lost() {
     let Some(upstream) = oracle::binary() else { return };
     let mut servers = cluster(3, &config());

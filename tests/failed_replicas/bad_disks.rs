@@ -1,8 +1,25 @@
-//! Faults of a disk that a server does not outlast yet (docs/known-issues.md).
+//! Faults of a disk, most of which a server does not outlast yet (docs/known-issues.md).
 
 use super::{SETTLE, leader, start, with_cluster};
 use nats_server::base::fs::{Fault, Fs};
 use nats_server::base::sim::Death;
+use nats_testkit::nats;
+use serde_json::json;
+
+#[test]
+fn a_server_that_cannot_learn_of_a_deletion_serves_the_stream_no_more() {
+    with_cluster(async |cluster| {
+        let at = leader(&cluster.create(1).await);
+        cluster.servers[at].0.host().disk().fail_at(1, Fault::Io);
+        // The first change meets the error.
+        cluster.ask("$JS.API.STREAM.CREATE.T", json!({"name": "T", "num_replicas": 3})).await;
+        cluster.ask("$JS.API.STREAM.DELETE.S", json!({})).await;
+        let text = "CONNECT {}\r\nSUB r 1\r\nPUB S r 0\r\n\r\n";
+        let acks = nats::messages(cluster.exchange(at, 4222, text).await.as_bytes());
+        assert_eq!((acks.len(), cluster.unhealthy().await), (0, vec![at]));
+        cluster.restart(at).await;
+    });
+}
 
 #[test]
 #[should_panic(expected = "it stays down")]

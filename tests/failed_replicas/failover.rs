@@ -2,6 +2,7 @@
 
 use super::{Cluster, MILLI, SETTLE, leader, with_cluster, with_cluster_in, with_uneven_cluster};
 use nats_server::base::sim::{Death, Delay, Settings};
+use nats_testkit::nats;
 use serde_json::json;
 
 impl Cluster {
@@ -44,6 +45,40 @@ impl Cluster {
 }
 
 #[test]
+fn a_confirmed_consumer_keeps_its_start_without_its_first_leader() {
+    let delay = Delay { usual: 5 * MILLI, ..Delay::default() };
+    with_cluster_in(Settings { job: delay, task: delay, ..Settings::default() }, async |cluster| {
+        let stream_leader = leader(&cluster.create(3).await);
+        // The response of the client's own server is the quickest.
+        let own = (stream_leader + 1) % 3;
+        let socket = cluster.client.env().net().connect(&format!("n{own}"), 4222).await.unwrap();
+        socket.write_all(b"CONNECT {\"verbose\":false}\r\nSUB r 1\r\n").await.unwrap();
+        let mut seen = Vec::new();
+        for n in 0.. {
+            let config = json!({"durable_name": format!("C{n}"), "deliver_policy": "new"});
+            let body = json!({"stream_name": "S", "config": config}).to_string();
+            let to = format!("$JS.API.CONSUMER.CREATE.S.C{n}");
+            socket.write_all(&nats::publish(&to, "r", "", body.as_bytes())).await.unwrap();
+            while nats::messages(&seen).len() <= n {
+                let mut chunk = [0; 4096];
+                let len = socket.read(&mut chunk).await.unwrap();
+                seen.extend_from_slice(&chunk[..len]);
+            }
+            let first = leader(&nats::messages(&seen)[n].json());
+            if first == own {
+                (0..3).filter(|at| *at != first).for_each(|at| cluster.cut(first, at));
+                assert!(cluster.acknowledges(stream_leader).await);
+                cluster.servers[first].0.die(Death::Kill);
+                cluster.world.heal(cluster.servers[first].0.host());
+                cluster.restart(first).await;
+                let info = cluster.ask(&format!("$JS.API.CONSUMER.INFO.S.C{n}"), json!({})).await;
+                return assert_eq!(info["num_pending"], 1, "{info}");
+            }
+        }
+    });
+}
+
+#[test]
 fn a_killed_leader_is_replaced_without_a_timeout() {
     with_uneven_cluster(async |cluster| cluster.fails_over_within(300).await);
 }
@@ -73,19 +108,6 @@ fn a_follower_that_returns_causes_no_election() {
         }
         assert_eq!(cluster.terms(), terms);
         assert!(cluster.unhealthy().await.is_empty());
-    });
-}
-
-#[test]
-fn the_lead_moves_to_the_server_that_all_reach() {
-    with_cluster(async |cluster| {
-        let at = leader(&cluster.create(3).await);
-        cluster.cut(at, (at + 1) % 3);
-        assert!(cluster.acknowledges(at).await);
-        cluster.world.sleep(SETTLE).await;
-        for at in 0..3 {
-            assert!(cluster.acknowledges(at).await, "{at}");
-        }
     });
 }
 

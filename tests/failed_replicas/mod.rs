@@ -5,13 +5,17 @@ mod backlogs;
 mod bad_disks;
 mod failover;
 mod full_disks;
+mod hand_overs;
 mod ids;
+mod leaders;
 mod memory;
 mod mqtt;
+mod one_order;
 mod power_cuts;
 mod quiet;
 mod removed_data;
 mod restores;
+mod sources;
 mod waits;
 
 use nats_server::Server;

@@ -32,8 +32,11 @@ fn idle_groups_share_one_beat_and_stay_healthy() {
         cluster.create_many(60).await;
         cluster.create(3).await;
         for seq in 1..=3 {
+            // Its leaders are balanced by then.
+            cluster.world.sleep(12 * SETTLE).await;
             let (terms, rate) = (cluster.terms(), cluster.messages_per_second().await);
-            assert!(rate < 15, "{rate} messages a second");
+            // Eight of them are pulses.
+            assert!(rate < 23, "{rate} messages a second");
             cluster.stays_healthy().await;
             assert_eq!(cluster.active_followers().await, 2);
             assert_eq!((cluster.publish().await, cluster.terms()), (Some(seq), terms));

@@ -5,7 +5,28 @@ use nats_server::base::sim::{Death, Delay, Settings};
 use nats_testkit::nats;
 use serde_json::{Value, json};
 
+/// The request that restores `S`, and its archive.
+pub(super) struct Backup(pub Value, Vec<u8>);
+
 impl Cluster {
+    pub(super) async fn back_up(&self) -> Backup {
+        let (subject, body) = ("$JS.API.STREAM.SNAPSHOT.S", br#"{"deliver_subject":"d"}"#);
+        let archive = self.first_payload(subject, body, "d").await;
+        let head = self.ask(subject, json!({"deliver_subject": "nobody"})).await;
+        Backup(json!({"config": head["config"], "state": head["state"]}), archive)
+    }
+
+    /// Deletes `S`, and uploads the backup. Returns the subject on which an empty message ends that.
+    pub(super) async fn replace_by(&self, Backup(request, archive): &Backup) -> String {
+        self.send("PUB $JS.API.STREAM.DELETE.S r 0\r\n\r\n").await;
+        let request = request.to_string();
+        let answer = self.first_payload("$JS.API.STREAM.RESTORE.S", request.as_bytes(), "r").await;
+        let answer: Value = serde_json::from_slice(&answer).unwrap();
+        let upload = answer["deliver_subject"].as_str().unwrap();
+        self.first_payload(upload, archive, "r").await;
+        upload.to_owned()
+    }
+
     /// Publishes, and returns the first payload that arrives on `awaited`.
     async fn first_payload(&self, subject: &str, body: &[u8], awaited: &str) -> Vec<u8> {
         let socket = self.client.env().net().connect("n0", 4222).await.unwrap();
@@ -40,17 +61,8 @@ fn restore_and_kill(entries: u64, death: Death, restarts_others: bool) {
     with_cluster_in(Settings { network, ..Settings::default() }, async move |cluster| {
         cluster.create(3).await;
         assert_eq!(cluster.publish().await, Some(1));
-        let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
-        let archive = cluster
-            .first_payload("$JS.API.STREAM.SNAPSHOT.S", br#"{"deliver_subject":"d"}"#, "d")
-            .await;
-        cluster.send("PUB $JS.API.STREAM.DELETE.S r 0\r\n\r\n").await;
-        let request = json!({"config": info["config"], "state": info["state"]}).to_string();
-        let answer =
-            cluster.first_payload("$JS.API.STREAM.RESTORE.S", request.as_bytes(), "r").await;
-        let answer: Value = serde_json::from_slice(&answer).unwrap();
-        let upload = answer["deliver_subject"].as_str().unwrap();
-        cluster.first_payload(upload, &archive, "r").await;
+        let backup = cluster.back_up().await;
+        let upload = cluster.replace_by(&backup).await;
         let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
         socket.write_all(format!("PUB {upload} r 0\r\n\r\n").as_bytes()).await.unwrap();
         let stream = |at: usize| cluster.servers[at].1.jetstream()?.account("$G")?.stream("S").ok();

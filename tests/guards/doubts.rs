@@ -55,13 +55,16 @@ fn a_replica_is_unhealthy_while_its_vote_does_not_count() {
     servers.iter_mut().for_each(kill);
     tear(&servers[0], "S-R3F");
     servers[..2].iter_mut().for_each(Server::run);
-    // The other replica has no leader either, but nothing is wrong with it.
-    await_health(&servers[1], "");
     await_last_seq(&servers[0], 5);
     await_health(&servers[0], "?js-meta-only=true");
+    // The two are a majority, but the torn log's vote elects nobody.
+    eventually("the other replica says for whom it waits", || {
+        let error = servers[1].get("/healthz")["error"].to_string();
+        error.contains("waiting for the server").then_some(())
+    });
     assert_ne!(servers[0].get("/healthz")["status"], "ok");
     servers[2].run();
-    await_health(&servers[0], "");
+    servers.iter().for_each(|server| await_health(server, ""));
 }
 
 #[test]

@@ -266,6 +266,60 @@ fn a_message_that_dies_with_its_streams_leader_goes_to_the_next_one() {
 }
 
 #[test]
+fn a_copy_that_is_stored_after_its_release_is_not_published_again() {
+    let brokers = brokers();
+    let (hello, mut reader) = (Hello::new("writer").keep(600), brokers[0].device("reader"));
+    reader.subscribe("a", 1);
+    let mut nats = brokers[0].client("all");
+    let copies = nats.subscribe("$MQTT.qos2.in.>");
+    nats.flush();
+    let message = |payload: &str| Message::new("a", payload, 2).numbered(7);
+
+    // The first copy is taken out of the stream again, as if its server had stalled before the write.
+    let mut writer = hello.connect(&brokers[0]);
+    writer.send(&message("once").encode(true));
+    assert_eq!(writer.outcome(PUBREC), (7, 0));
+    let late = nats.next(copies);
+    nats.api_ok("STREAM.PURGE.$MQTT_qos2in", &Value::Null);
+
+    let mut writer = hello.connect(&brokers[1]);
+    writer.send(&Message { dup: true, ..message("once") }.encode(true));
+    assert_eq!(writer.outcome(PUBREC), (7, 0));
+    writer.send(&ack(PUBREL, 7));
+    assert_eq!(writer.outcome(PUBCOMP), (7, 0));
+    assert!(nats.request(&late.subject, &late.headers, &late.body).json()["error"].is_null());
+
+    // The client has missed its PUBCOMP. Its next message has the same identifier, and also moves.
+    let mut writer = hello.connect(&brokers[2]);
+    writer.send(&ack(PUBREL, 7));
+    assert_eq!(writer.outcome(PUBCOMP).0, 7);
+    writer.send(&Message { dup: true, ..message("next") }.encode(true));
+    assert_eq!(writer.outcome(PUBREC), (7, 0));
+    let mut writer = hello.connect(&brokers[0]);
+    writer.send(&ack(PUBREL, 7));
+    assert_eq!(writer.outcome(PUBCOMP), (7, 0));
+    assert_eq!([0; 2].map(|_| reader.take().payload), ["once", "next"]);
+}
+
+#[test]
+fn a_connection_leaves_the_unreleased_message_of_its_successor_alone() {
+    let brokers = brokers();
+    let (hello, mut reader) = (Hello::new("writer").keep(600), brokers[0].device("reader"));
+    reader.subscribe("a", 1);
+    let mut overtaken = hello.connect(&brokers[0]);
+    // As a connection on a server that this one does not hear would store it.
+    let headers = "NATS/1.0\r\nNmqtt-Pub:24\r\nNmqtt-Subject:a\r\nNmqtt-Connection: 99999\r\n\r\n";
+    brokers[0].client("all").request("$MQTT.qos2.in.writer.7", headers, "later");
+    overtaken.send(&Message::new("a", "earlier", 2).numbered(7).encode(true));
+    assert_eq!(overtaken.dismissal(), 0x8e);
+
+    let mut writer = hello.connect(&brokers[1]);
+    writer.send(&ack(PUBREL, 7));
+    assert_eq!(writer.outcome(PUBCOMP), (7, 0));
+    assert_eq!(reader.take().payload, "later");
+}
+
+#[test]
 fn a_death_amid_a_connect_a_subscribe_or_a_release_disconnects_nobody() {
     let brokers = brokers();
     let (mut nats, survivor) = (brokers[1].client("all"), &brokers[1]);

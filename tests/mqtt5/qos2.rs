@@ -199,6 +199,24 @@ fn a_new_message_replaces_an_unreleased_one_with_its_identifier() {
 }
 
 #[test]
+#[should_panic(expected = "it is published twice")]
+fn known_issue_a_release_that_its_connection_does_not_outlast_is_published_again() {
+    let broker = Broker::start();
+    let (hello, mut reader) = (Hello::new("writer").keep(600), broker.device("reader"));
+    reader.subscribe("a", 0);
+    let mut writer = hello.connect(&broker);
+    writer.send(&numbered(1, 2));
+    assert_eq!(writer.outcome(PUBREC), (1, 0));
+    // A malformed packet ends the connection in the same read.
+    writer.send(&[&ack(PUBREL, 1)[..], b"\x36\x00"].concat());
+    assert_eq!(reader.message().payload, "1");
+    let mut writer = hello.connect(&broker);
+    writer.send(&ack(PUBREL, 1));
+    assert_eq!(writer.outcome(PUBCOMP).0, 1);
+    assert!(reader.drain().is_empty(), "it is published twice");
+}
+
+#[test]
 fn repeated_releases_precede_one_that_was_stored_meanwhile() {
     let mut broker = Broker::with("ack_wait: '1h'", USERS);
     let hello = Hello::new("reader").keep(600);

@@ -181,6 +181,21 @@ fn a_hand_over_lasts_until_the_successor_has_it() {
 }
 
 #[test]
+fn a_former_leader_does_not_follow_itself() {
+    let mut core = member(true);
+    let now = core.deadline();
+    core.tick(now);
+    core.vote_response(now, VoteResponse { term: 1, peer: THIRD, granted: true, empty: false });
+    core.step_down(now, None, |_| true).expect("it leads");
+    for action in work(&mut core) {
+        if let Action::Publish { entry, .. } = action {
+            live(&mut core, now, entry);
+        }
+    }
+    assert_eq!(core.leader(), None);
+}
+
+#[test]
 fn a_busy_follower_is_healthy_and_a_stuck_one_is_not() {
     let (mut core, mut now) = (member(true), START);
     live(&mut core, now, entry(1, (0, 0)));

@@ -26,6 +26,14 @@ impl Machine {
         };
         Ok(Wal::open(&self.env(), options)?.0)
     }
+
+    /// Whether the first record of a segment says that its file was another one's.
+    fn has_reused_file(&self) -> bool {
+        self.fs
+            .files()
+            .iter()
+            .any(|(_, bytes)| bytes.starts_with(b"WL\0") && bytes.get(20) == Some(&2))
+    }
 }
 
 fn content(wal: &Wal) -> Content {
@@ -241,6 +249,78 @@ fn space_is_bounded_and_removed_data_leaves_the_disk() {
     [0, 10, 11].into_iter().for_each(|seconds| wal.reclaim(Mono(seconds * SECOND)).unwrap());
     assert!(!machine.has_on_disk("a secret") && !wal.needs_reclaim(Mono(1000 * SECOND)));
     assert_eq!(wal.entry(idle, 1).unwrap(), Stored::Sound(vec![7; 500]));
+}
+
+/// Replaces the only entry of a log again and again. `synced` is the last one that is durable.
+fn churn(wal: &Wal, count: u64, synced: &mut u64) -> Result<(), FileError> {
+    let log = wal.create("G", &[(0, b"")])?;
+    for index in 1..=count {
+        wal.append(log, index, format!("entry {index:0100}").as_bytes())?;
+        wal.trim(log, index - 1)?;
+        if index % 3 == 0 {
+            wal.sync()?;
+            *synced = index;
+        }
+        wal.reclaim(Mono(0))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_file_that_is_used_again_bears_a_crash_at_any_operation() {
+    for at in 1.. {
+        let (machine, mut synced) = (Machine { always_synced: true, ..Machine::default() }, 0);
+        machine.fs.fail_at(at, Fault::Freeze);
+        let is_done = machine.wal().and_then(|wal| churn(&wal, 24, &mut synced)).is_ok();
+        for after in
+            [machine.killed(), machine.after_power_cut(at), machine.after_power_cut(at + 1)]
+        {
+            let wal = after.wal().unwrap();
+            let Some(log) = wal.find("G").filter(|_| synced > 0) else {
+                assert_eq!(synced, 0, "{at}");
+                continue;
+            };
+            let last = wal.extent(log).unwrap().last;
+            let entry = Stored::Sound(format!("entry {last:0100}").into_bytes());
+            assert!(last >= synced && wal.entry(log, last).unwrap() == entry, "{at}");
+            assert_eq!(loss(&wal, "G"), None, "{at}");
+        }
+        if is_done {
+            assert!(machine.has_reused_file());
+            break;
+        }
+    }
+}
+
+#[test]
+fn damage_to_a_file_that_is_used_again_is_noticed_or_harmless() {
+    let machine = Machine { always_synced: true, ..Machine::default() };
+    let wal = machine.wal().unwrap();
+    churn(&wal, 24, &mut 0).unwrap();
+    assert!(machine.has_reused_file());
+    let written = content(&wal);
+    for (path, bytes) in machine.fs.files() {
+        for at in (0..bytes.len() as u64).step_by(3) {
+            let (flipped, cut) = (machine.killed(), machine.killed());
+            flipped.fs.flip_bit(&path, at * 8).unwrap();
+            assert_loss_shows(&flipped, &written, &format!("byte {at} of {path:?}"));
+            cut.fs.truncate(&path, at).unwrap();
+            assert_loss_shows(&cut, &written, &format!("{path:?} cut at {at}"));
+        }
+    }
+}
+
+#[test]
+fn erased_data_leaves_the_files_that_are_used_again() {
+    for count in 20..30 {
+        let machine = Machine::default();
+        let wal = machine.wal().unwrap();
+        churn(&wal, count, &mut 0).unwrap();
+        wal.trim(wal.find("G").unwrap(), count).unwrap();
+        wal.erase_removed();
+        [1, 2].into_iter().for_each(|seconds| wal.reclaim(Mono(seconds * SECOND)).unwrap());
+        assert!(!machine.has_on_disk("entry 0"), "{count}");
+    }
 }
 
 #[test]

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::api::Api;
-use super::messages::Run;
-use super::requester::Ask;
-use super::stream::Stream;
+use super::consumer::{Kind, Readers, consumer};
+use super::messages::{Run, SIZE, timed};
+use super::requester::{Ask, Pace, Requests};
+use super::stream::{LOAD, Stream};
 use super::{Load, idle};
 use crate::Result;
 use crate::measure::once;
+use crate::request::percentile;
 use crate::sample::Sample;
 use crate::scenario::{self, Scenario, apart};
 use crate::server::Server;
@@ -30,6 +32,13 @@ pub struct Publishers {
     size: usize,
 }
 
+#[derive(Clone, Copy)]
+pub struct Work {
+    retention: &'static str,
+    /// Messages in flight, and in one pull. `None` for 250, at the rate of the command line.
+    batch: Option<u64>,
+}
+
 /// The scenarios in the order of the table.
 pub fn scenarios() -> Vec<Scenario> {
     let publish = |streams, clients, in_flight, size| {
@@ -40,6 +49,7 @@ pub fn scenarios() -> Vec<Scenario> {
     let mixed = |upstream| Settings::Cluster { sync_interval: "", upstream };
     let (usual, always) =
         (mixed(&[]), Settings::Cluster { sync_interval: "always", upstream: &[] });
+    let work = |retention, batch| Load::Work(Work { retention, batch });
     let idle = Load::IdleGroups { rows: ["groups-made", "groups-idle"] };
     [
         ("publish-1000", "1,000 in flight, 128 B", usual, bulk),
@@ -51,6 +61,18 @@ pub fn scenarios() -> Vec<Scenario> {
         ("always-1000", "sync always, 1,000 in flight", always, bulk),
         ("always-1", "sync always, 1 in flight", always, lone),
         ("always-streams", "sync always, 100 streams", always, spread(100)),
+        ("work-limits", "publish with ids, pull and ack, by 250", usual, work("limits", Some(250))),
+        ("work-interest", "the same with interest retention", usual, work("interest", Some(250))),
+        ("work-queue", "the same on a work queue", usual, work("workqueue", Some(250))),
+        ("work-limits-1", "publish with ids, pull and ack, singly", usual, work("limits", Some(1))),
+        ("work-interest-1", "the same with interest retention", usual, work("interest", Some(1))),
+        ("work-queue-1", "the same on a work queue", usual, work("workqueue", Some(1))),
+        (
+            "work-rate",
+            "work-limits at --rate, for the time to delivery",
+            usual,
+            work("limits", None),
+        ),
         ("go-leader", "1,000 in flight, upstream's server leads", mixed(&[0]), bulk),
         ("go-followers", "1,000 in flight, upstream's servers follow", mixed(&[1, 2]), bulk),
         ("idle-groups", "1,000 streams, made, then ten seconds idle", usual, idle),
@@ -78,6 +100,33 @@ pub fn publish(run: &Run, publishers: Publishers) -> Result<Sample> {
     Ok(sample)
 }
 
+/// The row counts published messages, and its times are from publishing to delivery.
+pub fn work(run: &Run, Work { retention, batch }: Work) -> Result<Sample> {
+    let (stream, target) = (Stream { replicas: 3, retention, ..LOAD }, &run.server.target);
+    retry(run.server, |api| stream.create(api))?;
+    retry(run.server, |api| lead(api, &stream))?;
+    let size = batch.unwrap_or(250);
+    let readers = Readers::start(target, 1, Kind::PullAckBy(size), None)?;
+    let info = format!("CONSUMER.INFO.{}.{}", stream.name, consumer(0, 1));
+    // A consumer has an info before it exists, and until then a stream with interest retention keeps nothing.
+    retry(run.server, |api| match api.request(&info, &Value::Null)?["num_waiting"].as_u64() {
+        Some(1..) => Ok(()),
+        _ => Err("the reader does not pull yet".into()),
+    })?;
+    let pace = match batch {
+        Some(_) => Pace::Followed { followers: readers.shared.clone(), count: 1, ahead: 8 * size },
+        None => Pace::Rate(run.args.rate.into()),
+    };
+    let requests =
+        Requests::start(target, &[stream], (1, size as usize), Ask::PublishWithId(SIZE), pace)?;
+    let sample = run.window(&readers.shared, || requests.shared.arrived());
+    let published = requests.finish()?.count;
+    let times = readers.finish_at(published, 1)?;
+    retry(run.server, |api| stream.verify(api, published))?;
+    let p999_us = percentile(&times, 0.999).filter(|_| batch.is_none());
+    Ok(Sample { p999_us, ..timed(sample?, &times) })
+}
+
 /// The first row is about making the streams, the second about the time after.
 pub fn idle(server: &Server, rows: [&'static str; 2]) -> Result<Vec<Sample>> {
     retry(server, |api| stream(0).create(api))?;
@@ -90,7 +139,7 @@ pub fn idle(server: &Server, rows: [&'static str; 2]) -> Result<Vec<Sample>> {
 
 fn stream(number: usize) -> Stream {
     let (name, prefix) = (format!("S{number}").leak(), format!("s{number}.").leak());
-    Stream { name, prefix, subjects: 1, replicas: 3 }
+    Stream { name, prefix, replicas: 3, ..LOAD }
 }
 
 /// Fails unless both followers have all that the leader has; the leader's name.

@@ -17,7 +17,7 @@ use crate::conn::Target;
 use crate::frames::{Message, Messages, TAG};
 use crate::subscribe::{self, Receive, Shared, Subscriber};
 
-/// Messages of one pull request. A reader always has a second request waiting.
+/// Messages of one pull request, if nothing else is said. A reader always has a second request waiting.
 const BATCH: u64 = 500;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -30,11 +30,17 @@ pub enum Kind {
     PullAck,
     /// The same with order per key, which upstream's server ignores.
     PullAckInOrder,
+    /// Pulled in batches of this size, every message acknowledged.
+    PullAckBy(u64),
 }
 
 impl Kind {
     fn has_acks(self) -> bool {
-        matches!(self, Self::PullAck | Self::PullAckInOrder)
+        !matches!(self, Self::Push | Self::Pull)
+    }
+
+    fn batch(self) -> u64 {
+        if let Self::PullAckBy(batch) = self { batch } else { BATCH }
     }
 }
 
@@ -55,9 +61,14 @@ pub struct Reader {
     answers: Vec<u8>,
 }
 
+/// The name of a reader's consumer. Passes count from 1.
+pub fn consumer(reader: usize, pass: usize) -> String {
+    format!("reader{reader}-{pass}")
+}
+
 impl Reader {
     fn consumer(&self) -> String {
-        format!("reader{}-{}", self.number, self.pass)
+        consumer(self.number, self.pass)
     }
 
     /// Where the consumer of this pass delivers to. Upstream's server notices interest in it only
@@ -91,7 +102,7 @@ impl Reader {
                 config["idle_heartbeat"] = 5_000_000_000_u64.into();
             }
             Kind::Pull => {}
-            Kind::PullAck | Kind::PullAckInOrder => {
+            Kind::PullAck | Kind::PullAckInOrder | Kind::PullAckBy(_) => {
                 config["ack_policy"] = "explicit".into();
                 config["durable_name"] = consumer.as_str().into();
             }
@@ -118,7 +129,7 @@ impl Reader {
 
     /// Asks for another batch, if this pass has more.
     fn pull(&mut self) {
-        let batch = self.history.map_or(BATCH, |all| BATCH.min(all - self.asked));
+        let batch = self.kind.batch().min(self.history.map_or(u64::MAX, |all| all - self.asked));
         if batch > 0 {
             self.asked += batch;
             let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", LOAD.name, self.consumer());
@@ -162,7 +173,7 @@ impl Reader {
         }
         if self.history == Some(self.next) {
             self.begin();
-        } else if self.kind != Kind::Push && self.next.is_multiple_of(BATCH) {
+        } else if self.kind != Kind::Push && self.next.is_multiple_of(self.kind.batch()) {
             self.pull();
         }
         Ok(())
@@ -184,7 +195,7 @@ impl Receive for Reader {
         while let Some(message) = messages.next(&mut self.answers)? {
             if message.line.starts_with(b"MSG _INBOX.") {
                 self.created(message.payload)?;
-            } else if !message.headers.is_empty() {
+            } else if message.headers.starts_with(b"NATS/1.0 ") {
                 self.status(&message)?;
             } else {
                 self.delivered(&message, now)?;

@@ -13,7 +13,7 @@ use crate::server::Server;
 use crate::subscribe::Shared;
 
 /// Bytes of payload, if nothing else is said.
-const SIZE: usize = 128;
+pub const SIZE: usize = 128;
 
 /// A run against one server.
 pub struct Run<'a> {
@@ -62,7 +62,11 @@ impl Run<'_> {
         let followers = followers as u64;
         let pace = match rate {
             Some(rate) => Pace::Rate(rate.into()),
-            None => Pace::Followed(readers.shared.clone(), followers),
+            None => Pace::Followed {
+                followers: readers.shared.clone(),
+                count: followers,
+                ahead: 50_000,
+            },
         };
         let requests = Requests::start(target, &[LOAD], (1, 1000), Ask::Publish(SIZE), pace)?;
         let sample = self.window(&readers.shared, || requests.shared.arrived());
@@ -95,12 +99,12 @@ impl Run<'_> {
         Ok(timed(sample?, &done.times))
     }
 
-    fn window(&self, shared: &Shared, count: impl Fn() -> u64) -> Result<Sample> {
+    pub fn window(&self, shared: &Shared, count: impl Fn() -> u64) -> Result<Sample> {
         let Args { seconds, syscalls, .. } = *self.args;
         measure::window(&self.server.pids(), self.row, seconds, syscalls, &shared.open, count)
     }
 }
 
-fn timed(sample: Sample, times: &[u32]) -> Sample {
+pub fn timed(sample: Sample, times: &[u32]) -> Sample {
     Sample { p50_us: percentile(times, 0.5), p99_us: percentile(times, 0.99), ..sample }
 }

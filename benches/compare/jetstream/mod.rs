@@ -37,6 +37,8 @@ pub enum Load {
     Idle { rows: [&'static str; 2] },
     /// Publishes to streams with three replicas.
     Replicated(cluster::Publishers),
+    /// Publishes with ids to a stream with three replicas, whose consumer pulls and acknowledges.
+    Work(cluster::Work),
     /// Streams with three replicas and nothing to do.
     IdleGroups { rows: [&'static str; 2] },
 }
@@ -62,6 +64,7 @@ impl Load {
             Load::Restart { rows } => return restart::run(args, server, rows),
             Load::Idle { rows } => return idle::run(server, rows),
             Load::Replicated(publishers) => cluster::publish(&run, publishers),
+            Load::Work(work) => cluster::work(&run, work),
             Load::IdleGroups { rows } => return cluster::idle(server, rows),
         };
         Ok(vec![sample?])

@@ -14,9 +14,7 @@ use crate::conn::Target;
 use crate::frames::{Message, Messages, TAG, Track, last_number, tag};
 use crate::subscribe::{self, Receive, Shared, Subscriber};
 
-/// Messages that a publisher may be ahead of those who follow.
-const AHEAD: u64 = 50_000;
-/// Digits of a subject's number, and of a reply subject's.
+/// Digits of a subject's number, and of a reply subject's or an id.
 const SUBJECT: usize = 7;
 const REPLY: usize = 9;
 
@@ -33,6 +31,8 @@ pub fn clock(now: Instant) -> u64 {
 pub enum Ask {
     /// Publishes this many bytes.
     Publish(usize),
+    /// The same with a `Nats-Msg-Id`.
+    PublishWithId(usize),
     /// Gets the last message of a subject; all subjects have one, published in their order.
     Get,
 }
@@ -45,8 +45,12 @@ pub enum Pace {
     Count(u64),
     /// So many a second.
     Rate(f64),
-    /// When those who follow (so many) have received all but the last [`AHEAD`].
-    Followed(Arc<Shared>, u64),
+    /// When those who follow have received all but the last messages.
+    Followed {
+        followers: Arc<Shared>,
+        count: u64,
+        ahead: u64,
+    },
 }
 
 /// One client's requests.
@@ -90,14 +94,19 @@ struct Template {
 impl Template {
     fn new(client: usize, stream: &Stream, ask: Ask) -> Template {
         let (size, prefix) = match ask {
-            Ask::Publish(size) => (size, stream.prefix.to_owned()),
+            Ask::Publish(size) | Ask::PublishWithId(size) => (size, stream.prefix.to_owned()),
             Ask::Get => (0, format!("$JS.API.DIRECT.GET.{}.{}", stream.name, stream.prefix)),
         };
-        let mut bytes = format!("PUB {prefix}").into_bytes();
+        let has_id = matches!(ask, Ask::PublishWithId(_));
+        let mut bytes = format!("{}PUB {prefix}", if has_id { "H" } else { "" }).into_bytes();
         let subject = bytes.len();
         let _ = write!(bytes, "{:0SUBJECT$} _INBOX.{client}.", 0); // A Vec takes everything.
         let reply = bytes.len();
-        let _ = write!(bytes, "{:0REPLY$} {size}\r\n", 0);
+        let headers = format!("NATS/1.0\r\nNats-Msg-Id: {client}-{:0REPLY$}\r\n\r\n", 0);
+        let _ = match headers.len() {
+            len if has_id => write!(bytes, "{:0REPLY$} {len} {}\r\n{headers}", 0, len + size),
+            _ => write!(bytes, "{:0REPLY$} {size}\r\n", 0),
+        };
         let payload = bytes.len();
         bytes.resize(payload + size, b'x');
         bytes.extend_from_slice(b"\r\n");
@@ -120,7 +129,7 @@ impl Requester {
             Pace::AtOnce => u64::MAX,
             Pace::Count(count) => *count,
             Pace::Rate(rate) => (self.begun.elapsed().as_secs_f64() * rate) as u64,
-            Pace::Followed(followers, count) => followers.arrived() / count + AHEAD,
+            Pace::Followed { followers, count, ahead } => followers.arrived() / count + ahead,
         }
     }
 
@@ -137,7 +146,11 @@ impl Requester {
                 write_digits(&mut bytes[*subject..*subject + SUBJECT], number);
             }
             write_digits(&mut bytes[*reply..*reply + REPLY], place.number as u64);
-            if let Ask::Publish(_) = self.ask {
+            if let Ask::PublishWithId(_) = self.ask {
+                let end = *payload - "\r\n\r\n".len();
+                write_digits(&mut bytes[end - REPLY..end], self.sent);
+            }
+            if self.ask != Ask::Get {
                 let payload = &mut bytes[*payload..];
                 payload[..TAG].copy_from_slice(&tag(self.client, self.sent).to_le_bytes());
                 payload[SENT].copy_from_slice(&clock(now).to_le_bytes());
@@ -157,7 +170,9 @@ impl Requester {
             return Err(format!("an answer came twice, or to no request: {text}"));
         }
         match self.ask {
-            Ask::Publish(_) => self.acknowledged.add(acknowledged(message.payload)?),
+            Ask::Publish(_) | Ask::PublishWithId(_) => {
+                self.acknowledged.add(acknowledged(message.payload)?)
+            }
             Ask::Get => {
                 let tag = message.payload.first_chunk::<TAG>().map(|tag| u64::from_le_bytes(*tag));
                 if tag != Some(place.sequence % self.stream.subjects) {
@@ -215,7 +230,7 @@ impl Receive for Requester {
                 let due = Duration::from_secs_f64((self.sent + 1) as f64 / rate);
                 Some(due.saturating_sub(self.begun.elapsed()))
             }
-            Pace::Followed(..) => Some(Duration::from_millis(1)),
+            Pace::Followed { .. } => Some(Duration::from_millis(1)),
             Pace::AtOnce | Pace::Count(_) => None,
         }
     }

@@ -12,9 +12,11 @@ pub struct Stream {
     pub prefix: &'static str,
     pub subjects: u64,
     pub replicas: usize,
+    pub retention: &'static str,
 }
 
-pub const LOAD: Stream = Stream { name: "LOAD", prefix: "load.", subjects: 1, replicas: 1 };
+pub const LOAD: Stream =
+    Stream { name: "LOAD", prefix: "load.", subjects: 1, replicas: 1, retention: "limits" };
 /// A key-value bucket, as clients make it.
 pub const BUCKET: Stream =
     Stream { name: "KV_load", prefix: "$KV.load.", subjects: 10_000, ..LOAD };
@@ -29,7 +31,7 @@ impl Stream {
     pub fn creation(&self) -> (String, Value) {
         let mut config = json!({
             "name": self.name, "subjects": [format!("{}>", self.prefix)],
-            "storage": "file", "num_replicas": self.replicas,
+            "storage": "file", "num_replicas": self.replicas, "retention": self.retention,
         });
         if self.name.starts_with("KV_") {
             config["max_msgs_per_subject"] = 1.into();
@@ -52,8 +54,10 @@ impl Stream {
         let info = api.request(&format!("STREAM.INFO.{}", self.name), &Value::Null)?;
         let count = |key: &str| info["state"][key].as_u64().unwrap_or(0);
         let (messages, subjects) = (count("messages"), count("num_subjects"));
-        let due_subjects = published.min(self.subjects);
-        let due = if self.name.starts_with("KV_") { due_subjects } else { published };
+        // The loads acknowledge every message.
+        let kept = if self.retention == "limits" { published } else { 0 };
+        let due_subjects = kept.min(self.subjects);
+        let due = if self.name.starts_with("KV_") { due_subjects } else { kept };
         if (messages, subjects, count("last_seq")) == (due, due_subjects, published) {
             return Ok(());
         }

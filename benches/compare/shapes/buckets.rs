@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::publish::{GROUPS, key, memory, message, messages, shuffled};
 use super::read::number;
 use super::run::{Run, merged, same};
+use super::setup::Feature;
 use super::{Shape, shape};
 use crate::Result;
 use crate::client::Request;
@@ -24,6 +25,9 @@ pub const SHAPES: &[Shape] = &[
     shape("kv-watch-start", 200_000, "watchers of 1 % of # keys start", watch_start).large(LARGE),
     shape("kv-watch-bursts", 100_000, "a watcher of half of # keys, under bursts", bursts),
     shape("kv-watchers", 1000, "puts to # keys with a watcher each", watchers),
+    shape("kv-prefix-watchers", 500, "puts with # watchers of a prefix each", prefix_watchers),
+    shape("kv-brief-watchers", 200, "# brief watchers, with syncs of 5 ms", brief_watchers)
+        .with(Feature::SlowDisk),
     shape("kv-purge", 50_000, "2 % of # keys purged", purges),
     shape("kv-multi-last", 100_000, "gets of 20 keys at once among #", multi_last),
 ];
@@ -144,6 +148,35 @@ fn watchers(run: &mut Run) -> Result<Sample> {
             let mut got = (0..keys).map(|_| watcher.next(number)).collect::<Result<Vec<_>>>()?;
             got.sort_unstable();
             got.into_iter().zip(numbers).try_for_each(|(got, due)| same("an update", got, due))
+        })
+    })
+}
+
+fn prefix_watchers(run: &mut Run) -> Result<Sample> {
+    let (prefixes, burst, bursts) = (run.size, 250, 80);
+    run.begin(bucket(1))?;
+    let mut watcher = run.watcher()?;
+    (0..prefixes).try_for_each(|n| run.watch(&mut watcher, n, latest(&format!("S.{n}.>"))))?;
+    let put = |n| message(format!("S.{}.{}", shuffled(n, prefixes), n % 9973), n);
+    run.measure(burst * bursts, |run| {
+        (0..bursts).map(|n| n * burst..(n + 1) * burst).try_for_each(|numbers| {
+            run.publish(numbers.clone().map(put))?;
+            let mut got = (0..burst).map(|_| watcher.next(number)).collect::<Result<Vec<_>>>()?;
+            got.sort_unstable();
+            got.into_iter().zip(numbers).try_for_each(|(got, due)| same("an update", got, due))
+        })
+    })
+}
+
+fn brief_watchers(run: &mut Run) -> Result<Sample> {
+    let count = run.size;
+    run.begin_filled(bucket(1), count)?;
+    let mut watcher = run.watcher()?;
+    run.measure(count, |run| {
+        (0..count).try_for_each(|n| {
+            run.watch(&mut watcher, n, latest(&key(n)))?;
+            watcher.expect(n..n + 1)?;
+            run.api.request(&format!("CONSUMER.DELETE.S.W{n}"), &Value::Null).map(drop)
         })
     })
 }

@@ -6,7 +6,7 @@ use super::activation::Activation;
 use super::token::{Body, Claims, ClaimsError, Document, read, read_raw};
 use super::user::{Grants, Limits as UserLimits, NO_LIMIT};
 use crate::auth::nkey::Kind;
-use crate::wire::json::Raw;
+use crate::base::json::Raw;
 use crate::wire::subject::subset_match;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};

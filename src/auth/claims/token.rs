@@ -4,9 +4,9 @@
 //! it is checked, only the issuer, the type and the version are decoded.
 
 use crate::auth::nkey::{Kind, PublicKey, decode_base64url};
+use crate::base::json::{self, DecodeError, Decoder, Raw, SyntaxError};
 use crate::base::limits::JWT_MAX;
 use crate::base::text::decode_file;
-use crate::wire::json::{self, DecodeError, Decoder, Raw, SyntaxError};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Error};
 use std::time::Duration;

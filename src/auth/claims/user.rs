@@ -6,7 +6,7 @@ use super::{Issues, subjects};
 use crate::auth::claims::issues::quote;
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::auth::users::{Permissions, ResponsePermission, SubjectPermission};
-use crate::wire::json::Raw;
+use crate::base::json::Raw;
 use serde::Deserialize;
 use std::time::Duration;
 

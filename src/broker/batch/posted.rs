@@ -38,7 +38,7 @@ struct Chain {
     account: Option<Arc<Account>>,
     /// A route or gateway with so much unwritten output that no work should add to it.
     congested: Option<Arc<Endpoint>>,
-    turn: Turn,
+    turn: TurnTimer,
     /// What it counts against that account between its turns.
     charge: Option<Held>,
 }
@@ -57,7 +57,7 @@ impl Chain {
 }
 
 /// Measures a turn in steps, and reads the clock only once there are many.
-struct Turn {
+struct TurnTimer {
     length: Duration,
     steps: usize,
     /// The step at which to read the clock next.
@@ -66,7 +66,7 @@ struct Turn {
     first: Option<(Mono, usize)>,
 }
 
-impl Turn {
+impl TurnTimer {
     const STEPS_PER_LOOK: usize = 32;
     /// So many steps end a turn in which the clock stands still, as in simulations.
     const STEPS_IN_NO_TIME: usize = 512;
@@ -105,7 +105,7 @@ impl Batch {
         cause: &Arc<Endpoint>,
         now: Mono,
     ) {
-        let turn = Turn::new(LONG_TURN_TIME);
+        let turn = TurnTimer::new(LONG_TURN_TIME);
         let mut chain = Chain { depth: 0, account: None, congested: None, turn, charge: None };
         let rest = self.follow(hub, (poster, cause), now, &mut chain);
         // The reader waits too, also if nothing is left of the chain.
@@ -301,7 +301,7 @@ async fn go_on(
             None => None,
         };
         tasks::yield_now().await;
-        chain.turn = Turn::new(TURN_TIME);
+        chain.turn = TurnTimer::new(TURN_TIME);
         rest = Workspace::with(&hub, |_, batch| {
             batch.posts = posts;
             batch.follow(&hub, (&poster, &poster), hub.env.clock().now(), &mut chain)

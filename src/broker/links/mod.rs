@@ -215,6 +215,11 @@ impl Account {
         self.relay(hub).listen_once();
     }
 
+    /// The accounts whose services this one imports on a literal subject, and the subject there.
+    pub(super) fn exporters_of(&self, subject: &[u8]) -> Vec<(Arc<Account>, Vec<u8>)> {
+        self.links.relay.get().map(|relay| relay.targets(self, subject)).unwrap_or_default()
+    }
+
     /// The account's relay, created on first use.
     fn relay(self: &Arc<Self>, hub: &Arc<Hub>) -> &Arc<Relay> {
         self.links.relay.get_or_init(|| Relay::new(hub, self))

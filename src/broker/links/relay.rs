@@ -244,6 +244,16 @@ impl Relay {
         }
     }
 
+    /// See [`Account::exporters_of`].
+    pub(super) fn targets(&self, own: &Account, subject: &[u8]) -> Vec<(Arc<Account>, Vec<u8>)> {
+        let target = |sub: Arc<Subscription>| {
+            let is_own = std::ptr::eq(sub.endpoint().as_ptr(), Arc::as_ptr(&self.endpoint));
+            let import = is_own.then(|| self.import(&sub))??;
+            Some((import.exporter.upgrade()?, import.subjects.target(subject)?))
+        };
+        own.sublist.matching(subject).into_iter().filter_map(target).collect()
+    }
+
     fn import(&self, sub: &Subscription) -> Option<Arc<ServiceImport>> {
         self.imports.lock().get(&id(sub)?).cloned()
     }

@@ -7,6 +7,8 @@
 use super::{Index, InvalidSubject, Sublist};
 use crate::base::limits;
 use crate::base::long_step;
+use crate::base::tasks::TaskScope;
+use crate::broker::endpoint::flag;
 use crate::broker::interest::weight;
 use crate::broker::kind::Kind;
 use crate::broker::sub::Subscription;
@@ -152,6 +154,22 @@ impl Sublist {
         for pong in pongs {
             // A route that has closed brings nothing more.
             let _ = pong.await;
+        }
+    }
+
+    /// Has the queue groups of all accounts avoid the members behind each route to a server, until that route
+    /// answers. It would take more than a minute to be closed as stale.
+    pub fn avoid_server(&self, name: &str, tasks: &TaskScope) {
+        for route in self.interests().iter().flat_map(|it| it.routes()) {
+            let owner = route.owner().filter(|owner| owner.info().name == name);
+            if let Some(pong) = owner.and_then(|owner| owner.round_trip()) {
+                route.set_flag(flag::SILENT, true);
+                let route = Arc::downgrade(&route);
+                tasks.spawn_abortable(async move {
+                    let _ = pong.await;
+                    route.upgrade().inspect(|route| route.set_flag(flag::SILENT, false));
+                });
+            }
         }
     }
 

@@ -39,6 +39,8 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
         has_sync_interval: _,
         sync_always,
         raft_log,
+        failover_timeout,
+        balance_leaders,
         account_default_domain,
     } = new;
     let stays = old.enabled && *enabled;
@@ -92,6 +94,13 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
     fixed("SyncAlways")(&old.sync_always, sync_always)?;
     if stays && old.raft_log != *raft_log {
         return refused("jetstream raft_log");
+    }
+    if old.failover_timeout != *failover_timeout {
+        lines.push(format!("Reloaded: JetStream failover_timeout = {failover_timeout:?}"));
+    }
+    if old.balance_leaders != *balance_leaders {
+        let value = balance_leaders.map_or("auto".to_owned(), |on| on.to_string());
+        lines.push(format!("Reloaded: JetStream balance_leaders = {value}"));
     }
     fixed("JsAccDefaultDomain")(&old.account_default_domain, account_default_domain)?;
     // These changes matter only if JetStream stays enabled; removing the block disables it.

@@ -19,6 +19,10 @@ keys! {
         SyncInterval("sync_interval", "sync"): Duration, default "a second for messages, otherwise `\"2m\"`", reloads No;
         /// `shared`: [one Raft log](clusters.md#one-log-for-all-groups) for all groups; or `per_group`
         RaftLog("raft_log"): String, default "`shared`", reloads No, OnlyHere;
+        /// [replace the leaders](clusters.md#failover) of a server that is silent for so long; at least `"750ms"`
+        FailoverTimeout("failover_timeout"): Seconds, default "`\"1.25s\"`", reloads Yes, OnlyHere;
+        /// [spread leaders](clusters.md#balanced-leaders) over the servers: `true`, `false` or `auto`
+        BalanceLeaders("balance_leaders"): String, default "`auto`", reloads Yes, OnlyHere;
         /// a name that tells this JetStream from others across leaf nodes
         Domain("domain"): String, reloads No;
         /// whether a leaf node joins its hub's JetStream: `will_extend` or `no_extend`

@@ -264,7 +264,7 @@ impl Caller {
                 self.client.pong(now);
                 Flow::Continue(())
             }
-            Op::Info(json) => match crate::wire::json::check(json) {
+            Op::Info(json) => match crate::base::json::check(json) {
                 Ok(()) => Flow::Continue(()),
                 Err(e) => {
                     self.client.log_error(&e.to_string());

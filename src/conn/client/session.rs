@@ -18,6 +18,7 @@ use crate::base::text::go_duration;
 use crate::broker::batch::Publisher;
 use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
+use crate::broker::holds::Holding;
 use crate::broker::rounds::UnderWay;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Kind, Workspace};
 use crate::conn::context::{Context, Phase};
@@ -129,7 +130,7 @@ pub(crate) struct Session {
 }
 
 /// Why a turn ended.
-enum Turn {
+enum TurnEnd {
     /// Other tasks should run.
     Yield,
     /// A CONNECT came. It is handled outside the batch because it may take long.
@@ -144,6 +145,8 @@ enum Turn {
     Stall(Arc<Endpoint>),
     /// A rate limit does not let the next message pass.
     Pause,
+    /// The subject of the next message is held.
+    Held(Holding),
     /// Other threads still deliver to a subscription that the client ended.
     Leaving,
     /// The connection ends.
@@ -197,41 +200,42 @@ impl Session {
     /// Reads until the connection ends.
     pub(super) async fn run(&mut self) {
         loop {
-            // One variable: a second `Turn` across the await would enlarge every idle connection.
+            // One variable: a second `TurnEnd` across the await would enlarge every idle connection.
             let mut turn = std::future::poll_fn(|cx| self.poll_turn(cx)).await;
-            if matches!(turn, Turn::Pause) {
+            if matches!(turn, TurnEnd::Pause) {
                 turn = Box::pin(self.turn_after_pause()).await;
             }
             match turn {
-                Turn::Yield | Turn::Pause => tasks::yield_now().await,
-                Turn::Close(reason) => {
+                TurnEnd::Yield | TurnEnd::Pause => tasks::yield_now().await,
+                TurnEnd::Close(reason) => {
                     self.who.endpoint.close(reason);
                     return;
                 }
-                Turn::Connect(json) => Box::pin(self.connect(&json)).await,
-                Turn::Reloaded => Box::pin(self.take_over_settings()).await,
-                Turn::Review => self.review(),
-                Turn::NotConnect => Box::pin(self.connect_without_connect()).await,
-                Turn::Leaving => Box::pin(self.leave()).await,
-                Turn::Stall(target) => Box::pin(self.wait_for(&target)).await,
+                TurnEnd::Connect(json) => Box::pin(self.connect(&json)).await,
+                TurnEnd::Reloaded => Box::pin(self.take_over_settings()).await,
+                TurnEnd::Review => self.review(),
+                TurnEnd::NotConnect => Box::pin(self.connect_without_connect()).await,
+                TurnEnd::Held(holding) => Box::pin(holding.wait(&self.who.hub)).await,
+                TurnEnd::Leaving => Box::pin(self.leave()).await,
+                TurnEnd::Stall(target) => Box::pin(self.wait_for(&target)).await,
             }
         }
     }
 
     /// Pauses, and takes a turn while the readers that share a limit with this one wait.
-    async fn turn_after_pause(&mut self) -> Turn {
-        let Some(throttle) = self.who.client.throttle() else { return Turn::Yield };
+    async fn turn_after_pause(&mut self) -> TurnEnd {
+        let Some(throttle) = self.who.client.throttle() else { return TurnEnd::Yield };
         let _place = self.pause(&throttle).await;
-        poll_once(|cx| self.poll_turn(cx)).await.unwrap_or(Turn::Yield)
+        poll_once(|cx| self.poll_turn(cx)).await.unwrap_or(TurnEnd::Yield)
     }
 
-    fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Turn> {
+    fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<TurnEnd> {
         self.who.endpoint.set_reader(cx.waker());
         if self.is_outdated() {
-            return Poll::Ready(Turn::Reloaded);
+            return Poll::Ready(TurnEnd::Reloaded);
         }
         if self.who.endpoint.flags() & flag::REVIEW != 0 {
-            return Poll::Ready(Turn::Review);
+            return Poll::Ready(TurnEnd::Review);
         }
         ready!(self.who.account.long_steps.poll_admit(cx));
         let hub = self.who.hub.clone();
@@ -240,7 +244,7 @@ impl Session {
         Workspace::with(&hub, |scratch, batch| {
             for _ in 0..BATCHES_PER_TURN {
                 if let Some(reason) = self.who.endpoint.closing() {
-                    return Poll::Ready(Turn::Close(reason));
+                    return Poll::Ready(TurnEnd::Close(reason));
                 }
                 if let Some(turn) = ready!(self.poll_batch(cx, scratch, batch)) {
                     return Poll::Ready(turn);
@@ -249,7 +253,7 @@ impl Session {
                     break;
                 }
             }
-            Poll::Ready(Turn::Yield)
+            Poll::Ready(TurnEnd::Yield)
         })
     }
 
@@ -259,29 +263,30 @@ impl Session {
         cx: &mut TaskContext<'_>,
         scratch: &mut [u8],
         batch: &mut Batch,
-    ) -> Poll<Option<Turn>> {
+    ) -> Poll<Option<TurnEnd>> {
         let mut input = std::mem::take(&mut self.input);
         let endpoint = self.who.endpoint.clone();
         let turn = input.poll(cx, &endpoint, scratch, |data| self.process(data, batch));
         self.input = input;
-        turn.map(|turn| turn.unwrap_or_else(|reason| Some(Turn::Close(reason))))
+        turn.map(|turn| turn.unwrap_or_else(|reason| Some(TurnEnd::Close(reason))))
     }
 
     /// Processes the operations in `data` and delivers their messages.
-    fn process(&mut self, data: &[u8], batch: &mut Batch) -> Done<Turn> {
+    fn process(&mut self, data: &[u8], batch: &mut Batch) -> Done<TurnEnd> {
         let now = self.who.hub.env.clock().now();
         self.need = 0;
-        batch.watch_congestion(&self.who.hub);
-        let (used, turn) = self.operations(data, batch, now);
+        let holding = batch.begin_read(&self.who.hub);
+        let (used, turn) = self.operations(data, batch, now, holding);
         self.state.has_begun |= used > 0;
         // Before the PONG, after which the client may look it up.
         if std::mem::take(&mut self.state.active) {
             self.who.client.active(now);
         }
         batch.flush(&self.who.publisher(now), data);
+        batch.end_read();
         let behind = batch.take_behind();
         let turn = match turn {
-            None | Some(Turn::Yield | Turn::Pause) => behind.map(Turn::Stall).or(turn),
+            None | Some(TurnEnd::Yield | TurnEnd::Pause) => behind.map(TurnEnd::Stall).or(turn),
             turn => turn,
         };
         let window =
@@ -291,22 +296,33 @@ impl Session {
 
     /// Processes operations up to the end of `data`, or until one must be handled outside the
     /// batch.
-    fn operations(&mut self, data: &[u8], batch: &mut Batch, now: Mono) -> (usize, Option<Turn>) {
+    fn operations(
+        &mut self,
+        data: &[u8],
+        batch: &mut Batch,
+        now: Mono,
+        holding: Option<Holding>,
+    ) -> (usize, Option<TurnEnd>) {
         let (mut at, mut published, mut flushed) = (0, 0, 0);
         let throttle = self.who.client.throttle();
         while at < data.len() {
             if !matches!(self.state.leaving, Leaving::No) && self.waits_to_leave(data[at]) {
-                return (at, Some(Turn::Leaving));
+                return (at, Some(TurnEnd::Leaving));
             }
             if self.state.awaits_connect && !data[at].eq_ignore_ascii_case(&b'C') {
-                return (at, Some(Turn::NotConnect));
+                return (at, Some(TurnEnd::NotConnect));
             }
             match parse(&data[at..], &self.state.limits) {
                 Step::Op(Op::Pub(p), len) => {
+                    if let Some(holding) = holding
+                        && holding.concerns(&self.who.account, p.subject)
+                    {
+                        return (at, Some(TurnEnd::Held(holding)));
+                    }
                     if let Some(throttle) = &throttle
                         && !throttle.admits_to(p.subject, p.payload.len(), now)
                     {
-                        return (at, Some(Turn::Pause));
+                        return (at, Some(TurnEnd::Pause));
                     }
                     if self.who.traced() {
                         self.who.trace_publish(&data[at..], &p);
@@ -320,14 +336,14 @@ impl Session {
                     }
                 }
                 Step::Op(Op::Connect(json), len) => {
-                    return (at + len, Some(Turn::Connect(Zeroizing::new(json.to_vec()))));
+                    return (at + len, Some(TurnEnd::Connect(Zeroizing::new(json.to_vec()))));
                 }
                 Step::Op(op, len) => {
                     // Interest is never dropped, and a wait after it would end with the connection.
                     if matches!(op, Op::Sub(_))
                         && let Some(link) = self.who.hub.jammed_link()
                     {
-                        return (at, Some(Turn::Stall(link)));
+                        return (at, Some(TurnEnd::Stall(link)));
                     }
                     let delivers_first = match op {
                         // Deliver earlier messages before the subscription ends.
@@ -343,7 +359,7 @@ impl Session {
                     at += len;
                     let done = self.who.operation(&mut self.state, batch, now, op);
                     if let ControlFlow::Break(reason) = done {
-                        return (at, Some(Turn::Close(reason)));
+                        return (at, Some(TurnEnd::Close(reason)));
                     }
                 }
                 Step::Incomplete { need } => {
@@ -368,14 +384,14 @@ impl Session {
                         self.who.trace_too_long(now, &data[at..], &error.to_string());
                     }
                     let reason = self.who.refuse(batch, &error);
-                    return (data.len(), Some(Turn::Close(reason)));
+                    return (data.len(), Some(TurnEnd::Close(reason)));
                 }
             }
             if batch.is_full() {
                 batch.flush(&self.who.publisher(now), data);
                 let is_over = self.who.hub.env.clock().now() >= now.after(TURN_TIME);
                 if (is_over || batch.is_held_up()) && !self.state.owes_ok {
-                    return (at, Some(Turn::Yield));
+                    return (at, Some(TurnEnd::Yield));
                 }
                 flushed = at;
             }
@@ -384,7 +400,7 @@ impl Session {
         // connections.
         let large = published > 0 && at / published >= LARGE_MESSAGE;
         self.window = if large { READ_WINDOW_LARGE } else { READ_SCRATCH };
-        (at, self.state.owes_ok.then_some(Turn::Leaving))
+        (at, self.state.owes_ok.then_some(TurnEnd::Leaving))
     }
 
     /// Whether the operation that begins with `next` must wait for the deliveries in `leaving`.

@@ -6,13 +6,13 @@
 use super::replies::{APIS, destinations};
 use super::{Guarded, Refusal, Rule};
 use crate::auth::permissions::Checker;
+use crate::base::json::Decoder;
 use crate::base::limits::{MAX_CONFIG_SUBJECT, RESPONDER_SEARCH_MAX};
 use crate::base::long_step;
 use crate::base::sorted::SortedMap;
 use crate::broker::{Account, Assets};
 use crate::config::accounts::{ImportKind, ImportedSubjects};
 use crate::model::{RePublish, StreamConfig, StreamSource, SubjectTransformConfig};
-use crate::wire::json::Decoder;
 use crate::wire::mqtt::topic::copies_of;
 use crate::wire::parser::parse_size;
 use crate::wire::transform::Transform;

@@ -13,6 +13,7 @@ use crate::base::text::{quote, same};
 use crate::broker::batch::Publisher;
 use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
+use crate::broker::holds::Holding;
 use crate::broker::leaf_payload::PayloadLimit;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Kind, Subscription};
 use crate::conn::input::{Done, Input, await_link, poll_once};
@@ -60,7 +61,7 @@ pub(in crate::conn) enum Event {
 }
 
 /// Why a turn of the reader ends.
-enum Turn {
+enum TurnEnd {
     Event(Event),
     /// Other tasks should run.
     Yield,
@@ -70,6 +71,8 @@ enum Turn {
     Disk,
     /// A rate limit does not let a leaf node's next message pass.
     Pause(Arc<Throttle>),
+    /// The subject of a leaf node's next message is held.
+    Held(Holding),
 }
 
 /// The reader of a connection to another server.
@@ -173,18 +176,21 @@ impl Reader {
         loop {
             let turn =
                 match std::future::poll_fn(|cx| self.poll_turn(cx, connection, dialect)).await {
-                    Ok(Some(Turn::Pause(throttle))) => {
+                    Ok(Some(TurnEnd::Pause(throttle))) => {
                         Box::pin(self.turn_after_pause(&throttle, connection, dialect)).await
                     }
                     turn => turn,
                 };
             match turn {
-                Ok(None | Some(Turn::Yield | Turn::Pause(_))) => tasks::yield_now().await,
-                Ok(Some(Turn::Wait(link))) => {
+                Ok(None | Some(TurnEnd::Yield | TurnEnd::Pause(_))) => tasks::yield_now().await,
+                Ok(Some(TurnEnd::Wait(link))) => {
                     Box::pin(await_link(&connection.endpoint, &link, || false)).await
                 }
-                Ok(Some(Turn::Disk)) => connection.follow_disk().await,
-                Ok(Some(Turn::Event(event))) => return event,
+                Ok(Some(TurnEnd::Held(holding))) => {
+                    Box::pin(holding.wait(&connection.ctx.hub)).await
+                }
+                Ok(Some(TurnEnd::Disk)) => connection.follow_disk().await,
+                Ok(Some(TurnEnd::Event(event))) => return event,
                 Err(reason) => return Event::Close(reason),
             }
         }
@@ -196,7 +202,7 @@ impl Reader {
         throttle: &Throttle,
         connection: &Connection,
         dialect: &mut impl Dialect,
-    ) -> Result<Option<Turn>, CloseReason> {
+    ) -> Result<Option<TurnEnd>, CloseReason> {
         let clock = connection.ctx.hub.env.clock();
         let mut pause = pin!(throttle.pause(clock, &connection.endpoint, || false));
         let _place = loop {
@@ -213,13 +219,13 @@ impl Reader {
         cx: &mut Context<'_>,
         connection: &Connection,
         dialect: &mut impl Dialect,
-    ) -> Poll<Result<Option<Turn>, CloseReason>> {
+    ) -> Poll<Result<Option<TurnEnd>, CloseReason>> {
         let Self { input, source, accounts, key } = self;
         let (hub, endpoint) = (&connection.ctx.hub, &connection.endpoint);
         endpoint.set_reader(cx.waker());
         if endpoint.flags() & flag::REVIEW != 0 {
             endpoint.set_flag(flag::REVIEW, false);
-            return Poll::Ready(Ok(Some(Turn::Event(Event::Review))));
+            return Poll::Ready(Ok(Some(TurnEnd::Event(Event::Review))));
         }
         if source.from.is_leaf_link() {
             std::task::ready!(source.account.long_steps.poll_admit(cx));
@@ -269,7 +275,7 @@ impl Source {
 }
 
 impl Read<'_> {
-    fn process<D: Dialect>(mut self, dialect: &mut D) -> Done<Turn> {
+    fn process<D: Dialect>(mut self, dialect: &mut D) -> Done<TurnEnd> {
         let (connection, data, rules) = (self.connection, self.data, dialect.begin());
         let throttle = {
             let mut pulse = connection.pulse();
@@ -277,9 +283,8 @@ impl Read<'_> {
             pulse.throttle.clone()
         };
         let mut pause = None;
-        if self.source.from.is_leaf_link() {
-            self.batch.watch_congestion(&connection.ctx.hub);
-        }
+        let may_pause = self.source.from.is_leaf_link();
+        let holding = may_pause.then(|| self.batch.begin_read(&connection.ctx.hub)).flatten();
         let max_line = connection.ctx.hub.peer_line_max();
         // No operation up to this length can break a limit.
         let short = rules.max_payload.map_or(max_line, |limit| limit.max.min(max_line));
@@ -305,11 +310,18 @@ impl Read<'_> {
                 event = self.check_length(len, &rules, max_line).err().map(Event::Close);
             }
             let (Some(op), None) = (op, &event) else { break };
+            if let Some(holding) = holding
+                && let Op::Message(message) = &op
+                && holding.concerns(&self.source.account, message.subject)
+            {
+                pause = Some(TurnEnd::Held(holding));
+                break;
+            }
             if let Some(throttle) = &throttle
                 && let Op::Message(message) = &op
                 && !throttle.admits_to(message.subject, message.payload.len(), self.now)
             {
-                pause = Some(Turn::Pause(throttle.clone()));
+                pause = Some(TurnEnd::Pause(throttle.clone()));
                 break;
             }
             // Interest is never dropped, and a wait after it would end with the connection.
@@ -317,7 +329,7 @@ impl Read<'_> {
                 && self.source.from.is_leaf_link()
                 && let Some(link) = connection.ctx.hub.jammed_link()
             {
-                pause = Some(Turn::Wait(link));
+                pause = Some(TurnEnd::Wait(link));
                 break;
             }
             if traces {
@@ -334,19 +346,24 @@ impl Read<'_> {
             }
         }
         self.flush();
+        self.batch.end_read();
         connection.pulse().is_handling = false;
         self.source.progress.bytes = self.source.progress.bytes.saturating_add(self.at);
         if yields && !self.source.from.is_leaf_link() {
             self.source.progress.report(connection);
         }
         let waits = |link: &Arc<Endpoint>| link.is_congested() && self.source.from.is_leaf_link();
-        let wait = self.batch.take_behind().filter(waits).map(Turn::Wait);
+        let wait = self.batch.take_behind().filter(waits).map(TurnEnd::Wait);
         let follows = self.at > 0
             && connection.endpoint.awaits_disk()
             && !connection.ctx.hub.env.disk().is_slow();
-        let disk = follows.then_some(Turn::Disk);
-        let turn =
-            event.map(Turn::Event).or(wait).or(pause).or(disk).or(yields.then_some(Turn::Yield));
+        let disk = follows.then_some(TurnEnd::Disk);
+        let turn = event
+            .map(TurnEnd::Event)
+            .or(wait)
+            .or(pause)
+            .or(disk)
+            .or(yields.then_some(TurnEnd::Yield));
         let window = if throttle.is_some() { READ_WINDOW_THROTTLED } else { READ_SCRATCH };
         Done { used: self.at, need, window, turn }
     }

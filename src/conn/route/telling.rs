@@ -132,6 +132,10 @@ impl Announcer for Audience {
             .for_each(|link| link.tell(account, wishes));
     }
 
+    fn routes(&self) -> Vec<Arc<Endpoint>> {
+        self.links.load().iter().map(|link| link.endpoint.clone()).collect()
+    }
+
     fn round_trips(&self, account: &str) -> Vec<oneshot::Receiver<()>> {
         let links = self.links.load();
         let links = links.iter().filter(|link| link.carries(account));

@@ -3,8 +3,9 @@
 use super::Role;
 use super::cluster::ClusterApi;
 use super::consumers::CreateConsumerRequest;
+use super::overdue::Patience;
 use crate::base::blocking_task::BoxFuture;
-use crate::base::json;
+use crate::base::json::{self, Decoder};
 use crate::jetstream::common::request::{CededTerm, Request};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::{Answer, PREFIX};
@@ -13,7 +14,6 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::AdvisoryClient;
 use crate::jetstream::stream::JsAccount;
 use crate::model::ClientInfo;
-use crate::wire::json::Decoder;
 use crate::wire::{headers, subject};
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -63,8 +63,8 @@ pub struct Call<'a> {
     pub(super) headers: RefCell<Vec<u8>>,
     /// What the handler waits for before it answers.
     pub(super) awaited: RefCell<Option<BoxFuture<Resume>>>,
-    /// The memory of the list that it waits for. Unlike others, such a request need not keep its line.
-    pub(super) list_bytes: Cell<Option<usize>>,
+    /// Set if the request need not keep its line for all of that wait.
+    pub(super) patience: Cell<Option<Patience>>,
     /// A blocking task to start after the response is sent.
     pub(super) after: RefCell<Option<BoxFuture>>,
     /// Excludes an error response from the API error count.
@@ -93,7 +93,7 @@ impl<'a> Call<'a> {
             role: Role::Leader,
             headers: RefCell::default(),
             awaited: RefCell::default(),
-            list_bytes: Cell::default(),
+            patience: Cell::default(),
             after: RefCell::default(),
             skips_error_count: Cell::default(),
             is_late: Cell::default(),
@@ -147,7 +147,8 @@ impl Call<'_> {
         }
     }
 
-    /// Adds a header to the answer. Of errors, only those of a message get keep it.
+    /// Adds a header to the answer. Of errors, only those of a message get and of a stream's
+    /// identity keep it.
     pub fn answer_with(&self, key: &str, value: &str) {
         headers::append(&mut self.headers.borrow_mut(), key.as_bytes(), value.as_bytes());
     }

@@ -1,6 +1,6 @@
 //! Requests about consumers.
 
-use super::cluster::consumers::{propose_config, propose_create, propose_delete};
+use super::cluster::consumers::{create_in_order, propose_config, propose_delete};
 use super::{Call, Mode, RESET, Role};
 use crate::base::duration::GoDuration;
 use crate::base::json::{self, is_zero};
@@ -9,8 +9,12 @@ use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config;
-use crate::jetstream::stream::{STREAM_IDENTITY, TIME_BEFORE, identity};
-use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, Time};
+use crate::jetstream::stream::sourcing::position::{
+    RESTORED_SEQUENCE, STREAM_IDENTITY, TIME_BEFORE, identity, number,
+};
+use crate::model::{
+    AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, StreamConfig, Time,
+};
 use crate::wire::headers;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -125,15 +129,15 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
     let config = &mut request.config;
     let is_named_source = config.direct && config.sourcing && !config.name.is_empty();
     if let (Mode::Clustered(cluster), Role::MetaLeader) = (&call.mode, call.role) {
-        let since = cluster.meta.read_proposed_table(|table| {
+        let stream = cluster.meta.read_proposed_table(|table| {
             let known = table.get(&call.account.account.name, &request.stream_name);
-            known.map(|known| known.stream.created).ok_or(errors::STREAM_NOT_FOUND)
+            known.map(|known| known.stream.clone()).ok_or(errors::STREAM_NOT_FOUND)
         })??;
         if is_named_source {
             make_durable(config);
         }
-        check_identity(call, config, &identity(since))?;
-        return propose_create(cluster, call, request, since);
+        check_identity(call, config, &identity(stream.created), &stream.config)?;
+        return create_in_order(cluster, call, request, stream);
     }
     // The consumer exists only on this server.
     let CreateConsumerRequest { stream_name, mut config, action, pedantic } = request;
@@ -150,12 +154,16 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
             _ => make_durable(&mut config),
         }
     }
-    check_identity(call, &config, &stream.identity())?;
+    check_identity(call, &config, &stream.identity(), &stream.config())?;
+    let seq = config.opt_start_seq.saturating_sub(1);
     if is_named_source
-        && config.opt_start_seq > 1
-        && let Some(time) = stream.time_of(config.opt_start_seq - 1)
+        && seq > 0
+        && let Some(own) = stream.time_before(seq)
     {
-        call.answer_with(TIME_BEFORE, &time);
+        call.answer_with(TIME_BEFORE, &own.to_string());
+        if let Some(read) = number(&call.request.headers, TIME_BEFORE).filter(|it| *it != own) {
+            config.opt_start_seq = stream.kept_until(seq, read) + 1;
+        }
     }
     let created = stream.create_consumer(config, action, pedantic);
     let (consumer, hold) = created.map_err(|error| {
@@ -182,15 +190,26 @@ fn check_identity(
     call: &Call<'_>,
     config: &ConsumerConfig,
     identity: &str,
+    stream: &StreamConfig,
 ) -> Result<(), ApiError> {
     if config.direct || config.sourcing {
         let expected = headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes());
         if expected.is_some_and(|it| !it.is_empty() && it != identity.as_bytes()) {
+            if name_backup(call, stream) {
+                call.answer_with(STREAM_IDENTITY, identity);
+            }
             return Err(errors::consumer_stream_identity_mismatch(identity));
         }
         call.answer_with(STREAM_IDENTITY, identity);
     }
     Ok(())
+}
+
+/// Tells a source where the backup ends, if its origin was restored from one of the stream that it has read.
+fn name_backup(call: &Call<'_>, stream: &StreamConfig) -> bool {
+    let read = headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes());
+    let seq = read.and_then(|read| metadata::restored_seq(&stream.metadata, read));
+    seq.inspect(|seq| call.answer_with(RESTORED_SEQUENCE, &seq.to_string())).is_some()
 }
 
 /// The body of a response that describes one consumer.
@@ -308,6 +327,7 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
         // The identity lets the client notice a recreated stream.
         if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {
             call.answer_with(STREAM_IDENTITY, &stream.identity());
+            name_backup(call, &stream.config());
         }
         Ok(json::compact(&Reset { info: consumer.info_with_server(), reset_seq }))
     })

@@ -1,9 +1,10 @@
 //! Answers a single server's waiting requests for new streams together, so that they share their syncs.
 
-use super::routes::Route;
+use super::routes::{RESHAPING, Route};
 use super::{CREATE, Call, admit, deliver, streams};
+use crate::base::queue::Worker;
 use crate::jetstream::assets::creation;
-use crate::jetstream::common::request::{ApiLane, Request, Taken};
+use crate::jetstream::common::request::{ApiLane, Request};
 use crate::jetstream::common::response::PREFIX;
 use crate::jetstream::stream::JsAccount;
 use std::sync::Arc;
@@ -14,15 +15,19 @@ const JOINED_MAX: usize = 63;
 const LEN_MAX: usize = 16 * 1024;
 
 /// Takes the requests out of the queue that can be answered with `first`.
-pub(super) fn following(account: &JsAccount, first: &Taken) -> Vec<Request> {
+pub(super) fn following(
+    account: &JsAccount,
+    first: &Request,
+    worker: &mut Worker<Request>,
+) -> Vec<Request> {
     let can_share = |request: &Request| {
         let route = request.subject.strip_prefix(PREFIX).and_then(Route::of);
         request.len() <= LEN_MAX && route.is_some_and(|route| route.kind == CREATE)
     };
-    if !first.topic.reshapes || account.ctx.is_clustered() || !can_share(&first.request) {
+    if account.ctx.is_clustered() || !can_share(first) {
         return Vec::new();
     }
-    std::iter::from_fn(|| account.requests.join(can_share)).take(JOINED_MAX).collect()
+    std::iter::from_fn(|| worker.join(RESHAPING, can_share)).take(JOINED_MAX).collect()
 }
 
 /// Creates the streams, and answers in the order of the requests. Blocks.

@@ -68,7 +68,7 @@ pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, pos
 /// The stream `name` if it allows direct gets, or else a mirror of it with `mirror_direct`.
 fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
     let name = std::str::from_utf8(name).ok()?;
-    let own = account.stream(name).ok().filter(|stream| stream.config().allow_direct);
+    let own = account.stream(name).ok().filter(|it| it.config().allow_direct && it.is_in_touch());
     own.or_else(|| {
         let catalog = account.catalog();
         let mut mirrors = catalog.mirrors_of(name).filter_map(|name| account.stream(name).ok());
@@ -77,6 +77,7 @@ fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
             stream.has_caught_up()
                 && config.mirror_direct
                 && config.mirror.as_ref().is_some_and(|origin| origin.name == name)
+                && stream.is_in_touch()
         })
     })
 }

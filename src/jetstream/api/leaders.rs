@@ -39,7 +39,11 @@ impl ClusterApi {
         let Some(group) = group else { return success() };
         let request: StepDownRequest = call.optional_body()?;
         let next = request.placement.map(|wanted| self.successor(&group, &wanted)).transpose()?;
-        call.answer_with_quorum(kind, || Ok(((), group.hand_over(next))), |_, ()| success())
+        let hand_over = || {
+            next.inspect(|next| group.announce_choice(*next));
+            Ok(((), group.hand_over(next)))
+        };
+        call.answer_with_quorum(kind, hand_over, |_, ()| success())
     }
 
     /// Picks the group's next leader according to the requested placement.

@@ -1,6 +1,6 @@
 //! `STREAM.MSG.GET` with the header `Nats-Read: linearizable`.
 //!
-//! A leader that is cut off answers ordinary gets until it notices, while another one may already
+//! A leader that is cut off answers ordinary gets for three more seconds, while another one may already
 //! acknowledge newer messages. With this header, it first has a quorum confirm that it still leads.
 
 use super::{Call, MSG_GET, Mode, messages};
@@ -15,6 +15,9 @@ const LINEARIZABLE: &[u8] = b"linearizable";
 pub(super) fn get(call: &Call<'_>) -> Answer {
     match headers::value(&call.request.headers, HEADER) {
         None if asks_replicas(call) => {}
+        None if call.account.stream(&call.name(3)).is_ok_and(|it| !it.is_in_touch()) => {
+            return Err(errors::CLUSTER_NOT_AVAIL);
+        }
         None => return messages::get(call),
         Some(LINEARIZABLE) => {}
         Some(_) => return Err(errors::BAD_REQUEST),

@@ -1,6 +1,7 @@
 //! Requests that list streams and consumers, page by page.
 
 use super::cluster::infos;
+use super::overdue::Patience;
 use super::{Call, Mode};
 use crate::base::json;
 use crate::base::limits::{LIST_BYTES_MAX, MAX_DELETED_DETAILS};
@@ -179,7 +180,7 @@ pub(super) fn stream_list(call: &Call<'_>) -> Answer {
     page.shorten(&mut listed, |config| json::compact(&**config).len());
     if let Mode::Clustered(cluster) = &call.mode {
         let infos = infos::of_streams(cluster, &call.account.account.name, &listed);
-        call.list_bytes.set(Some(page.bytes));
+        call.patience.set(Some(Patience::of_list(page.bytes)));
         return call.answer_after(infos, |_, (streams, missing)| {
             Ok(json::compact(&StreamList { page, streams, missing }))
         });
@@ -285,7 +286,7 @@ pub(super) fn consumer_list(call: &Call<'_>) -> Answer {
     let (mut page, names) = page_of_consumers(call, &stream, DESCRIPTIONS)?;
     if let Mode::Clustered(cluster) = &call.mode {
         let infos = infos::of_consumers(cluster, &account.account.name, &stream, &names, &mut page);
-        call.list_bytes.set(Some(page.bytes));
+        call.patience.set(Some(Patience::of_list(page.bytes)));
         return call.answer_after(infos, |_, (consumers, missing)| {
             Ok(json::compact(&ConsumerList { page, consumers, missing }))
         });

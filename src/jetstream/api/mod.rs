@@ -2,7 +2,7 @@
 //!
 //! Frequent requests (pulls, direct gets) are answered on the connection's thread. All others may
 //! wait for the disk, so they are queued. Changing and read-only requests have a queue each, in
-//! which those about one stream keep their order (`common::lines`).
+//! which those about one stream keep their order (`routes::Topic`).
 //!
 //! Each queued request has one handler (`routes`). It decodes and checks the request, and branches
 //! where a single server acts at once and a cluster proposes. `cluster` picks the server that runs it.
@@ -34,9 +34,10 @@ pub use others::DisabledAccount;
 pub(in crate::jetstream) use pacer::Pacer;
 pub use subjects::serve;
 
+use crate::base::queue::Worker;
 use crate::base::tasks;
 use crate::broker::{Account, Posts, service};
-use crate::jetstream::common::request::{ApiLane, Guard, Pushed, Request, Taken};
+use crate::jetstream::common::request::{ApiLane, Dropped, Guard, Request};
 use crate::jetstream::common::response::{
     self, Answer, PREFIX, RESET, RequestParts, envelope, time_response,
 };
@@ -115,7 +116,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     if let Some(names) = subject.strip_prefix(b"DIRECT.GET.") {
         return direct::get(account, names, &request, posts);
     }
-    let (lane, topic, route) = (ApiLane::of(subject), topic(subject), Route::of(subject));
+    let (lane, route) = (ApiLane::of(subject), Route::of(subject));
     let names = subject.strip_prefix(b"CONSUMER.INFO.");
     let hold = names
         .and_then(|names| consumer::hold_for_info(account, names))
@@ -138,10 +139,12 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         ApiLane::Info => options.info_queue_limit,
         ApiLane::Change => options.request_queue_limit,
     };
-    match account.requests.push(lane, topic, request, usize::try_from(limit).unwrap_or(0)) {
-        Pushed::Waits => {}
-        Pushed::NeedsWorker => start_worker(account, lane),
-        Pushed::Dropped(dropped) => {
+    let subject = request.subject[PREFIX.len()..].to_vec();
+    let limit = usize::try_from(limit).unwrap_or(0);
+    match account.requests.push(lane, &topic(&subject).keys(), request, limit) {
+        Ok(None) => {}
+        Ok(Some(worker)) => start_worker(account, worker),
+        Err(Dropped(dropped)) => {
             let (ctx, name) = (&account.ctx, lane.name());
             if account.account.may_log(&ctx.hub) {
                 ctx.hub.log.warn(format_args!("{name} limit reached, dropping {dropped} requests"));
@@ -155,29 +158,32 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
 }
 
 /// Starts a task that answers a lane's requests until none is ready.
-fn start_worker(account: &Arc<JsAccount>, lane: ApiLane) {
+fn start_worker(account: &Arc<JsAccount>, mut worker: Worker<Request>) {
     let (tasks, account) = (&account.ctx.tasks, account.clone());
     tasks.spawn_blocking_task(async move {
-        let mut finished = None;
-        while let Some(taken) = account.requests.pop(lane, finished.take()) {
-            for _ in 0..taken.new_workers {
-                start_worker(&account, lane);
+        while let Some(request) = worker.next() {
+            while let Some(helper) = worker.helper() {
+                start_worker(&account, helper);
             }
-            if account.await_links().await && tasks::panics(work_on(&account, &taken)).await {
-                let (log, subject) = (&account.ctx.hub.log, &taken.request.subject);
-                let subject = String::from_utf8_lossy(subject);
-                log.error(format_args!("A JetStream request to {subject} panicked"));
+            if account.await_links().await
+                && tasks::panics(work_on(&account, &request, &mut worker)).await
+            {
+                let subject = String::from_utf8_lossy(&request.subject);
+                account
+                    .ctx
+                    .hub
+                    .log
+                    .error(format_args!("A JetStream request to {subject} panicked"));
             }
-            finished = Some(taken.topic);
         }
     });
 }
 
 /// Answers a worker's request, and those that can share its syncs.
-async fn work_on(account: &Arc<JsAccount>, taken: &Taken) {
-    match &creations::following(account, taken)[..] {
-        [] => respond(account, &taken.request).await,
-        following => creations::respond(account, &taken.request, following),
+async fn work_on(account: &Arc<JsAccount>, request: &Request, worker: &mut Worker<Request>) {
+    match &creations::following(account, request, worker)[..] {
+        [] => respond(account, request).await,
+        following => creations::respond(account, request, following),
     }
 }
 
@@ -186,7 +192,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // As upstream, other subjects get no answer.
     let Some(route) = Route::of(subject) else { return };
-    let (mut call, kind, lane) = (Call::new(account, request), route.kind, ApiLane::of(subject));
+    let (mut call, lane) = (Call::new(account, request), ApiLane::of(subject));
     if let Mode::Clustered(cluster) = &call.mode
         && matches!(route.place, Place::Meta | Place::MetaOrOrigin)
         && lane == ApiLane::Change
@@ -196,14 +202,21 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let mut outcome = dispatch(&mut call, route, lane);
     let awaited = call.awaited.take();
     if let Some(awaited) = awaited {
-        outcome = overdue::finish(&mut call, kind, awaited).await;
+        let Some(answer) = overdue::finish(&mut call, (route, lane), awaited).await else { return };
+        outcome = outcome_of(&call, lane, answer);
     }
+    conclude(&call, route, lane, outcome);
+}
+
+/// Does what the outcome of a request asks for.
+fn conclude(call: &Call<'_>, route: &Route, lane: ApiLane, outcome: Outcome) {
+    let (account, request, kind) = (call.account, call.request, route.kind);
     match outcome {
         // The stream is another account's, whose answer would arrive second.
         Outcome::Answer(Err(error))
             if error == errors::STREAM_NOT_FOUND
                 && account.account.imports_service(&request.subject) => {}
-        Outcome::Answer(answer) => deliver(&call, kind, answer),
+        Outcome::Answer(answer) => deliver(call, kind, answer),
         Outcome::Silence => {}
         Outcome::Late(error) => {
             let Some(ticket) = account.requests.backlog.admit(request) else { return };
@@ -218,7 +231,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
         Outcome::Again => {
             let stream_created = request.stream_created.or_else(|| match &call.mode {
                 Mode::Clustered(cluster) if lane == ApiLane::Change => {
-                    cluster.awaited_stream(&call, route.place)
+                    cluster.awaited_stream(call, route.place)
                 }
                 _ => None,
             });
@@ -245,8 +258,13 @@ fn dispatch(call: &mut Call<'_>, route: &Route, lane: ApiLane) -> Outcome {
     if let Err(error) = admit(call, lane) {
         return error.into();
     }
+    outcome_of(call, lane, (route.handler)(call))
+}
+
+/// What becomes of a handler's answer.
+fn outcome_of(call: &Call<'_>, lane: ApiLane, answer: Answer) -> Outcome {
     let offline = [errors::STREAM_OFFLINE, errors::CONSUMER_OFFLINE];
-    match (call.role, (route.handler)(call)) {
+    match (call.role, answer) {
         _ if call.is_late() => Outcome::Silence,
         // Another server leads by now. A change may be proposed in part, so its client asks again.
         (Role::MetaLeader, Err(error)) if error == errors::CLUSTER_NOT_LEADER => match lane {
@@ -314,7 +332,11 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     let Call { account, request, .. } = call;
     // As upstream, these get no audit advisory and count neither as requests nor as errors.
     let is_quiet = kind == MSG_GET && answer.is_ok() || kind == RESET;
-    let headers = if answer.is_ok() || kind == MSG_GET { call.headers.take() } else { Vec::new() };
+    let mismatch = || errors::consumer_stream_identity_mismatch("").err_code;
+    let headers = match &answer {
+        Err(error) if kind != MSG_GET && error.err_code != mismatch() => Vec::new(),
+        _ => call.headers.take(),
+    };
     if !is_quiet {
         account.requests.count(answer.is_err() && !call.skips_error_count.get());
     }

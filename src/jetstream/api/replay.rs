@@ -5,6 +5,7 @@
 //! stream drops what is sent again after a failure.
 
 use super::Call;
+use crate::base::json::Decoder;
 use crate::base::{Mono, json};
 use crate::broker::acknowledger::REPEAT_PREFIX;
 use crate::broker::{Acknowledger, Hears, Replies, Requester};
@@ -17,7 +18,6 @@ use crate::jetstream::stream::replica::Delete;
 use crate::jetstream::stream::{JsAccount, Stream};
 use crate::model::{ConsumerConfig, RetentionPolicy, StreamConfig};
 use crate::store::stream::{Filter, StoreError, StoredMessage};
-use crate::wire::json::Decoder;
 use crate::wire::subject;
 use crate::wire::transform::Transform;
 use serde::{Deserialize, Serialize};

@@ -4,10 +4,10 @@ use super::{
     CREATE, Call, MSG_GET, account, consumers, leaders, linearizable, lists, messages, peers,
     replay, restore, snapshot, streams,
 };
-use crate::jetstream::common::lines::Topic;
 use crate::jetstream::common::response::{Answer, RESET};
 use crate::wire::subject;
 use Place::{Consumer, Letters, Meta, MetaOrOrigin, Stream};
+use smallvec::SmallVec;
 
 /// Answers a request, on a single server and in a cluster.
 type Handler = fn(&Call<'_>) -> Answer;
@@ -118,10 +118,32 @@ impl Route {
     }
 }
 
-/// What a request is about: the stream that its route's first wildcard stands for. Each request
+/// The line of the requests that create, change or delete a stream. They keep their order across
+/// streams, since each depends on the subjects and reservations of the others.
+pub const RESHAPING: &[u8] = b"all streams";
+
+/// What a request is about.
+#[derive(Clone, Copy, Debug)]
+pub struct Topic<'a> {
+    /// Requests of one line are answered one after the other, so a long one holds up no other line.
+    pub line: &'a [u8],
+    /// Whether it creates, changes or deletes a stream.
+    pub reshapes: bool,
+}
+
+impl<'a> Topic<'a> {
+    /// The keys of the request in its queue.
+    pub fn keys(self) -> SmallVec<[&'a [u8]; 2]> {
+        // No stream's name has a space, but the queue must not depend on that being checked.
+        let shared = (self.reshapes && self.line != RESHAPING).then_some(RESHAPING);
+        [self.line].into_iter().chain(shared).collect()
+    }
+}
+
+/// A request's line is the stream that its route's first wildcard stands for. Each request
 /// about the whole account has a line of its own. So has a stream's list of consumers, which may wait
 /// seconds for other servers. All replays share one, so that they leave workers for other requests.
-pub fn topic(subject: &[u8]) -> Topic {
+pub fn topic(subject: &[u8]) -> Topic<'_> {
     let route = Route::of(subject);
     let pattern = route.map_or(&b""[..], |route| route.subject);
     let mut tokens = subject::tokens(pattern).zip(subject::tokens(subject));
@@ -132,5 +154,5 @@ pub fn topic(subject: &[u8]) -> Topic {
         None => pattern,
     };
     let kinds = [CREATE, "stream_update", "stream_restore", "stream_delete"];
-    Topic { line: line.into(), reshapes: route.is_some_and(|route| kinds.contains(&route.kind)) }
+    Topic { line, reshapes: route.is_some_and(|route| kinds.contains(&route.kind)) }
 }

@@ -12,6 +12,7 @@ use crate::broker::{Arrival, Post, Posts, ScopedSubscription, Service, service};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
 use crate::jetstream::events::{self, AdvisoryClient, SnapshotComplete, SnapshotCreate};
+use crate::jetstream::metadata;
 use crate::jetstream::stream::transfers::{Kind, Permit};
 use crate::jetstream::stream::{Frozen, JsAccount};
 use crate::model::{StreamConfig, StreamState, Time};
@@ -79,11 +80,13 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
         chunk_len: chunk,
         unanswered_max: (window / chunk).max(1) as u64,
     };
-    let with_consumers = !request.no_consumers;
+    let (with_consumers, identity) = (!request.no_consumers, stream.identity());
     let freeze = async move { (stream.freeze(with_consumers).await, stream.config()) };
-    call.answer_after(freeze, |call, (frozen, config)| {
+    call.answer_after(freeze, move |call, (frozen, config)| {
         let frozen = frozen.map_err(errors::stream_snapshot)?;
-        let begun = StartResponse { config: StreamConfig::clone(&config), state: frozen.state() };
+        let mut begun =
+            StartResponse { config: StreamConfig::clone(&config), state: frozen.state() };
+        metadata::note_backup(&mut begun.config.metadata, &identity, begun.state.last_seq);
         call.afterwards(transfer.run(frozen, permit, thread));
         Ok(json::compact(&begun))
     })

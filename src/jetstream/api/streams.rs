@@ -4,7 +4,7 @@ use super::cluster::streams::{
     propose_cancel_move, propose_create, propose_delete, propose_update,
 };
 use super::{Call, Mode};
-use crate::base::json;
+use crate::base::json::{self, Decoder};
 use crate::jetstream::assets::{creation, open};
 use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
@@ -13,7 +13,6 @@ use crate::jetstream::metadata;
 use crate::jetstream::plan::stream_config::{self, Setting};
 use crate::jetstream::stream::Stream;
 use crate::model::StreamConfig;
-use crate::wire::json::Decoder;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -67,7 +66,9 @@ pub(super) fn update(call: &Call<'_>) -> Answer {
         if setting.clustered {
             stream_config::check_scaling(&config, &old, setting)?;
         }
-        stream_config::check_update(&old, config, setting)
+        let mut new = stream_config::check_update(&old, config, setting)?;
+        metadata::copy_predecessors(&mut new.metadata, &old.metadata);
+        Ok(new)
     };
     if let Mode::Clustered(cluster) = &call.mode {
         return propose_update(cluster, call, &name, pedantic, check);
@@ -76,7 +77,7 @@ pub(super) fn update(call: &Call<'_>) -> Answer {
     let old = stream.clone().map(|stream| stream.config());
     let new = account.check(pedantic, |setting| check(old, setting))?;
     let stream = stream?;
-    stream.update(new)?;
+    stream.update(new, false)?;
     account.publish_stream_advisory(&name, Action::Modify);
     Ok(json::compact(&stream.info()))
 }

@@ -70,17 +70,13 @@ impl Service for JsAccount {
         let (first, topic) = (arrivals[0].subject, direct_topic(self, arrivals[0].subject));
         let is_alike = |next: &&Arrival<'_>| direct_topic(self, next.subject) == topic;
         let count = topic.map_or(1, |_| arrivals.iter().take_while(is_alike).count());
-        let of_request;
         let name = match (topic, first.strip_prefix(PREFIX)) {
             (Some(name), _) => name,
             // It is decided under the lock of the meta group which server answers.
             _ if self.ctx.is_clustered() => {
                 return (Line { number: 0, disk_use: DiskUse::Usual }, count);
             }
-            (None, request) => {
-                of_request = routes::topic(request.unwrap_or_default());
-                &of_request.line
-            }
+            (None, request) => routes::topic(request.unwrap_or_default()).line,
         };
         let disk_use = match str::from_utf8(name).ok().and_then(|name| self.stream(name).ok()) {
             Some(stream) => stream.disk_use(),

@@ -65,7 +65,11 @@ fn forget_backlog(account: &JsAccount, stream: &str) {
 
 fn apply_config(stream: &Arc<Stream>, assignment: &StreamAssignment) -> Result<(), ApiError> {
     let config = assignment.running_config();
-    if *stream.config() == config { Ok(()) } else { stream.update(config) }
+    let has_log = match stream.replica() {
+        Some(_) => stream.is_replicated(),
+        None => assignment.group.is_replicated(),
+    };
+    if *stream.config() == config { Ok(()) } else { stream.update(config, has_log) }
 }
 
 fn delete_if_there(account: &JsAccount, name: &str) -> Result<(), ApiError> {

@@ -1,11 +1,12 @@
 //! State shared by all of JetStream on a server.
 
+use crate::base::changes::{self, Changes};
 use crate::base::fs::{FilePool, is_no_room};
 use crate::base::limits::MAX_PAYLOAD;
 use crate::base::share::ThreadShare;
 use crate::base::sorted::SortedMap;
 use crate::base::tally::Tally;
-use crate::base::tasks::TaskScope;
+use crate::base::tasks::{TaskScope, has_many_cores};
 use crate::broker::{Account, Endpoint, Hub, service};
 use crate::config::feature_flags::Features;
 use crate::config::jetstream::JetStreamOptions;
@@ -25,6 +26,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The maximum number of threads that write streams to disk.
@@ -65,6 +67,8 @@ pub struct Context {
     pub dir: PathBuf,
     /// The feature flags.
     pub features: Features,
+    /// Whether cores are likely to be idle while one task is busy.
+    pub(in crate::jetstream) has_many_cores: bool,
     /// Its tasks.
     pub tasks: TaskScope,
     /// Makes streams durable.
@@ -146,6 +150,7 @@ impl Context {
         tasks: &TaskScope,
     ) -> Arc<Self> {
         Arc::new(Self {
+            has_many_cores: has_many_cores(&hub.env),
             consumer_syncs: ConsumerSyncs::new(&hub.env, tasks, options.ack_sync_delay()),
             hub,
             identity,
@@ -168,6 +173,19 @@ impl Context {
             broken: watch::Sender::default(),
             cluster: OnceLock::new(),
         })
+    }
+
+    /// Waits until a condition `holds` that only depends on what `changes` announce. Returns false after
+    /// `limit`, or if JetStream stops.
+    pub(in crate::jetstream) async fn wait_until(
+        &self,
+        changes: &[&Changes],
+        limit: Option<Duration>,
+        holds: impl Fn() -> bool,
+    ) -> bool {
+        let clock = self.hub.env.clock();
+        let end = limit.map(|limit| clock.now().after(limit));
+        changes::wait_until((clock, &self.tasks), changes, end, holds).await
     }
 
     /// Wall clock, nanoseconds since the Unix epoch: the time of messages.

@@ -1,5 +1,5 @@
-//! The server's entries in the metadata of streams and consumers: the required API level and, in
-//! responses, the server's version and API level.
+//! The server's entries in the metadata of streams and consumers: the required API level, the streams that a
+//! restored one continues and, in responses, the server's version and API level.
 
 use crate::base::small_map::SmallMap;
 use crate::model::{AckPolicy, ConsumerConfig, PersistMode, PriorityPolicy, StreamConfig, Time};
@@ -12,6 +12,12 @@ pub const LEN_MAX: usize = 128 * 1024;
 
 /// The API level that an asset needs; stored with it.
 const REQUIRED_LEVEL: &str = "_nats.req.level";
+/// The streams that a backup continues, newest first, each as `identity:last sequence`. A backup's
+/// configuration brings it to the restored stream, whose responses do not show it.
+const BACKUP_OF: &str = "_nats.backup.of";
+/// The most that it names, and the longest of its entries.
+const PREDECESSORS_MAX: usize = 8;
+const PREDECESSOR_LEN_MAX: usize = 64;
 /// Version and API level of the server that answers; only in responses.
 const SERVER_VERSION: &str = "_nats.ver";
 const SERVER_LEVEL: &str = "_nats.level";
@@ -37,6 +43,38 @@ pub fn set_stream_level(config: &mut StreamConfig) {
         (config.allow_msg_ttl || config.subject_delete_marker_ttl.0 > 0, 1),
     ];
     set_level(&mut config.metadata, &level);
+    forget_predecessors(&mut config.metadata);
+}
+
+fn predecessors(metadata: &Metadata) -> impl Iterator<Item = &str> {
+    let all = metadata.get(BACKUP_OF).into_iter().flat_map(|all| all.split(' '));
+    all.filter(|one| one.len() <= PREDECESSOR_LEN_MAX).take(PREDECESSORS_MAX)
+}
+
+/// Up to which sequence a restored stream has the messages of the stream with this identity.
+pub fn restored_seq(metadata: &Metadata, identity: &[u8]) -> Option<u64> {
+    let mut all = predecessors(metadata).filter_map(|one| one.split_once(':'));
+    all.find(|(of, _)| of.as_bytes() == identity)?.1.parse().ok()
+}
+
+/// Makes a stream's metadata that of its backup.
+pub fn note_backup(metadata: &mut Metadata, identity: &str, last_seq: u64) {
+    let all =
+        predecessors(metadata).fold(format!("{identity}:{last_seq}"), |all, one| all + " " + one);
+    metadata.insert(BACKUP_OF.to_owned(), all);
+}
+
+/// Keeps the streams that `old` continues.
+pub fn copy_predecessors(new: &mut Metadata, old: &Metadata) {
+    match Vec::from_iter(predecessors(old)).join(" ") {
+        all if all.is_empty() => forget_predecessors(new),
+        all => drop(new.insert(BACKUP_OF.to_owned(), all)),
+    }
+}
+
+/// Removes them.
+pub fn forget_predecessors(metadata: &mut Metadata) {
+    metadata.remove(BACKUP_OF);
 }
 
 /// Records the consumer's required API level in its metadata.

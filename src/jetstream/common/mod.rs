@@ -29,7 +29,6 @@ pub mod events;
 pub mod footprint;
 pub mod kept_reply;
 pub mod latencies;
-pub mod lines;
 pub mod metadata;
 pub mod overhead;
 pub mod policy;

@@ -1,10 +1,9 @@
 //! API requests and the queue they wait in.
 
-use super::lines::{Lines, Topic};
 use super::requester::Requester;
 use crate::base::Mono;
-use crate::base::limits::{ACCOUNT_THREADS_MAX, API_QUEUE_BYTES_MAX};
-use crate::base::lock::{Mutex, Rank};
+use crate::base::limits::{ACCOUNT_THREADS_MAX, API_QUEUE_BYTES_MAX, API_WORKERS_MAX};
+use crate::base::queue::{self, Worker};
 use crate::base::tally::Tally;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Sender};
@@ -148,28 +147,21 @@ impl ApiLane {
     }
 }
 
-/// The result of queueing a request.
+/// A lane was full. This many requests were dropped, including the new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pushed {
-    /// The request waits for a worker.
-    Waits,
-    /// The caller must start a worker.
-    NeedsWorker,
-    /// The lane was full; this many requests were dropped, including the new one.
-    Dropped(usize),
-}
+pub struct Dropped(pub usize);
 
 /// An account's request lanes and API counters.
 #[derive(Debug)]
 pub struct Queue {
-    change: Mutex<Waiting>,
-    info: Mutex<Waiting>,
+    change: queue::Queue<Request>,
+    info: queue::Queue<Request>,
     /// Requests that were put off, until an election ends or a quorum answers.
     pub backlog: Backlog,
     /// Bounds how many of those are answered at once.
     pub resumed: Arc<Semaphore>,
-    /// The lists that wait for other servers outside their lines.
-    pub overdue_lists: Arc<Tally>,
+    /// The requests that wait for other servers outside their lines.
+    pub overdue: Arc<Tally>,
     total: AtomicU64,
     errors: AtomicU64,
 }
@@ -199,32 +191,14 @@ impl Drop for Ticket {
     }
 }
 
-#[derive(Debug, Default)]
-struct Waiting {
-    requests: Lines<Request>,
-    bytes: usize,
-}
-
-/// A request that a worker has taken.
-#[derive(Debug)]
-pub struct Taken {
-    /// The request.
-    pub request: Request,
-    /// To be passed to the next [`Queue::pop`].
-    pub topic: Topic,
-    /// The caller must start so many more workers.
-    pub new_workers: usize,
-}
-
 impl Default for Queue {
     fn default() -> Self {
-        let lane = || Mutex::new(Rank::Leaf, Waiting::default());
         Self {
-            change: lane(),
-            info: lane(),
+            change: queue::Queue::new(API_WORKERS_MAX),
+            info: queue::Queue::new(API_WORKERS_MAX),
             backlog: Backlog::default(),
             resumed: Arc::new(Semaphore::new(ACCOUNT_THREADS_MAX)),
-            overdue_lists: Arc::default(),
+            overdue: Arc::default(),
             total: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         }
@@ -232,53 +206,40 @@ impl Default for Queue {
 }
 
 impl Queue {
-    fn lane(&self, lane: ApiLane) -> &Mutex<Waiting> {
+    fn lane(&self, lane: ApiLane) -> &queue::Queue<Request> {
         match lane {
             ApiLane::Change => &self.change,
             ApiLane::Info => &self.info,
         }
     }
 
-    /// Queues a request. A lane that reaches `limit` requests is dropped entirely.
-    pub fn push(&self, lane: ApiLane, topic: Topic, request: Request, limit: usize) -> Pushed {
-        let mut waiting = self.lane(lane).lock();
-        waiting.bytes += request.len();
-        waiting.requests.push(topic, request);
-        if waiting.requests.waiting() >= limit.max(1) || waiting.bytes > API_QUEUE_BYTES_MAX {
-            waiting.bytes = 0;
-            let dropped = waiting.requests.clear();
-            drop(waiting);
-            return Pushed::Dropped(dropped.len());
+    /// Queues a request in these lines, and returns a worker if the caller must start one.
+    ///
+    /// # Errors
+    /// A lane that reaches `limit` requests is dropped entirely.
+    pub fn push(
+        &self,
+        lane: ApiLane,
+        lines: &[&[u8]],
+        request: Request,
+        limit: usize,
+    ) -> Result<Option<Worker<Request>>, Dropped> {
+        let (lane, bytes) = (self.lane(lane), request.len());
+        let load = lane.load();
+        if load.waiting + 1 >= limit || load.bytes + bytes > API_QUEUE_BYTES_MAX {
+            return Err(Dropped(lane.clear().len() + 1));
         }
-        if waiting.requests.add_worker() { Pushed::NeedsWorker } else { Pushed::Waits }
-    }
-
-    /// The next request for a worker, which passes the topic of its last one. `None` ends the worker.
-    pub fn pop(&self, lane: ApiLane, finished: Option<Topic>) -> Option<Taken> {
-        let mut waiting = self.lane(lane).lock();
-        let (topic, request) = waiting.requests.next(finished)?;
-        waiting.bytes -= request.len();
-        let new_workers = (0..).take_while(|_| waiting.requests.add_worker()).count();
-        Some(Taken { request, topic, new_workers })
-    }
-
-    /// See [`Lines::join`].
-    pub fn join(&self, wanted: impl FnOnce(&Request) -> bool) -> Option<Request> {
-        let mut waiting = self.change.lock();
-        let request = waiting.requests.join(wanted)?;
-        waiting.bytes -= request.len();
-        Some(request)
+        Ok(lane.push(lines, request, bytes))
     }
 
     /// Whether a new request would be the only one in its lane.
     pub fn is_idle(&self, lane: ApiLane) -> bool {
-        self.lane(lane).lock().requests.is_idle()
+        self.lane(lane).is_idle()
     }
 
     /// The numbers of waiting requests: changing ones, and read-only ones.
     pub fn waiting(&self) -> (usize, usize) {
-        let change = self.change.lock().requests.waiting();
-        (change, self.info.lock().requests.waiting())
+        (self.change.load().waiting, self.info.load().waiting)
     }
 
     /// Counts a request that was answered.
@@ -301,34 +262,22 @@ mod tests {
         Request { payload: vec![0; payload], ..Request::default() }
     }
 
-    fn topic() -> Topic {
-        Topic { line: b"S"[..].into(), reshapes: false }
+    fn push(queue: &Queue, lane: ApiLane, request: Request) -> Result<Vec<Worker<Request>>, usize> {
+        queue.push(lane, &[b"S"], request, 3).map(Vec::from_iter).map_err(|dropped| dropped.0)
     }
 
     #[test]
     fn who_asks_too_much_loses_what_waits() {
         let queue = Queue::default();
-        assert_eq!(queue.push(ApiLane::Change, topic(), request(1), 3), Pushed::NeedsWorker);
-        assert_eq!(queue.push(ApiLane::Change, topic(), request(1), 3), Pushed::Waits);
-        assert_eq!(
-            queue.push(ApiLane::Info, topic(), request(1), 3),
-            Pushed::NeedsWorker,
-            "each has its own"
-        );
-        assert_eq!(queue.push(ApiLane::Change, topic(), request(1), 3), Pushed::Dropped(3));
-        assert!(queue.pop(ApiLane::Change, None).is_none());
-        assert_eq!(
-            queue.push(ApiLane::Change, topic(), request(API_QUEUE_BYTES_MAX), 3),
-            Pushed::NeedsWorker
-        );
-        assert_eq!(
-            queue.push(ApiLane::Change, topic(), request(1), 3),
-            Pushed::Dropped(2),
-            "by size"
-        );
-        assert!(
-            queue.pop(ApiLane::Change, None).is_none() && queue.pop(ApiLane::Info, None).is_some()
-        );
+        let change = |payload| push(&queue, ApiLane::Change, request(payload));
+        let served = |workers: Vec<Worker<Request>>| workers.into_iter().flatten().count();
+        let workers = change(1).unwrap();
+        assert!(change(1).unwrap().is_empty());
+        let others = push(&queue, ApiLane::Info, request(1)).unwrap();
+        assert_eq!((change(1).unwrap_err(), served(workers)), (3, 0));
+        let workers = change(API_QUEUE_BYTES_MAX).unwrap();
+        assert_eq!((change(1).unwrap_err(), served(workers)), (2, 0), "by size");
+        assert_eq!(served(others), 1, "each lane has its own limit");
     }
 
     #[test]
@@ -339,7 +288,7 @@ mod tests {
         assert!(ticket.is_some() && queue.backlog.admit(&request(1)).is_none());
         drop(ticket);
         assert!(queue.backlog.admit(&request(1)).is_some());
-        assert_eq!(queue.push(ApiLane::Info, topic(), large, 3), Pushed::Dropped(1));
+        assert_eq!(push(&queue, ApiLane::Info, large).unwrap_err(), 1);
     }
 
     #[test]

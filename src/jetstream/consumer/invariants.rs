@@ -27,7 +27,14 @@ impl Consumer {
         work: impl FnOnce(&mut State, &mut Posts),
     ) {
         let mark = posts.mark();
-        if let Err(problem) = group::checked(|| work(state, posts)) {
+        let checked = group::checked(|| {
+            // A state from a file or a backup may have any numbers.
+            let was_sound = state.core.broken_invariant().is_none();
+            work(state, posts);
+            let broken = state.core.broken_invariant().filter(|_| was_sound);
+            assert!(broken.is_none(), "{}", broken.unwrap_or_default());
+        });
+        if let Err(problem) = checked {
             posts.undo(mark);
             self.abort(state, &problem);
         }

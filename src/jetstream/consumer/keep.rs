@@ -22,6 +22,7 @@ use crate::model::{
 use crate::store::consumer::ConsumerStore;
 use crate::store::file::consumer_store::{self, FileConsumerStore, Place};
 use crate::store::file::consumers::{self, ConsumerError};
+use crate::store::file::files::FileError;
 use crate::store::file::{consumer_syncs, files, layout, spelling};
 use crate::store::stream::StoreError;
 use std::fmt::Display;
@@ -157,6 +158,13 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
     let is_replaced = |found: &consumers::Consumer| match &found.info {
         _ if !stream.ctx.is_clustered() => false,
         Err(ConsumerError::Meta { path, source }) => set_aside(path, source),
+        // The key has opened the stream, and the group's log has the state.
+        Err(ConsumerError::File(e @ FileError::Crypt { .. }))
+            if assigned(&found.name).is_some_and(|it| it.group.is_replicated()) =>
+        {
+            log.warn(format_args!("{e}. The consumer gets its state from its group"));
+            fs.remove_dir_all(&layout::consumer(&dir, &found.name)).is_ok()
+        }
         // Decryption has checked an encrypted file.
         Ok(info) if !found.sum_matches && keys.is_none() => {
             let Some(assigned) = assigned(&found.name) else { return false };

@@ -533,6 +533,8 @@ fn fresh_core(
             // In a cluster, the stream may still catch up.
             let known = if ctx.is_clustered() { state.delivered.stream_seq } else { 0 };
             core.restore(&state, last_seq.max(known), now, wall_ns);
+            let mut message = StoredMessage::default();
+            core.select_again(state.selected_seq, &mut source(&mut messages, &mut message));
         }
         None => {
             let mut message = StoredMessage::default();

@@ -95,7 +95,8 @@ pub(super) fn source<'a>(
     message: &'a mut StoredMessage,
 ) -> Source<'a> {
     let stream::State { store, removals, readers, .. } = messages;
-    Source { store: store.get_mut(), removals, durable_seq: readers.durable_seq(), message }
+    let (filters, durable_seq) = (readers.filter_index(store.get()), readers.durable_seq());
+    Source { store: store.get_mut(), removals, filters, durable_seq, message }
 }
 
 impl Consumer {

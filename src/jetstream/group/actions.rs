@@ -106,6 +106,7 @@ impl Group {
             Action::Restore(snapshot) => state.events.add(Event::Restore(snapshot)),
             Action::Commit { first, last } => {
                 state.uncommitted.end(last, || now, &self.ctx.latencies.commit);
+                state.in_flight.take_if(|_| last == state.core.last().index);
                 state.events.commit(first, last);
             }
             Action::Publish { entry, round: Some(round) } => {
@@ -157,7 +158,9 @@ impl Group {
             Action::Leader { leader, leading, term } => {
                 state.reads = Reads::default();
                 state.uncommitted.clear();
+                state.in_flight = None;
                 state.leader_since = leading.then_some(now_ns);
+                self.stay(now, super::balance::STAYS_ELECTED);
                 self.led_term.store(if leading { term } else { 0 }, Ordering::Release);
                 state.events.add(Event::Leader { leader, leading, term });
             }

@@ -3,8 +3,6 @@
 //! A group is only quiet while the servers of all its followers answer beats. So upstream's servers,
 //! earlier releases and servers behind route permissions get heartbeats. Nothing here waits for a busy
 //! group, which would delay the beats of all others: it falls back to heartbeats, too.
-//!
-//! A server whose disk has stalled says so in its beats, since its groups cannot hand over themselves.
 
 use super::input::Input;
 use super::{Group, Node, State};
@@ -27,10 +25,6 @@ const ANSWERS: &[u8] = b"$NRG.QR.";
 /// Groups in one beat, which then has about 18 KiB.
 const GROUPS_MAX: usize = 512;
 
-/// Stands in a beat for all groups in files, whose disk takes no writes. No group has this name, so
-/// earlier releases ignore it.
-const STALLED: &str = "*";
-
 /// The beats of this server.
 #[derive(Debug)]
 pub struct Beats {
@@ -48,25 +42,11 @@ impl Beats {
         for kind in [BEATS, ANSWERS] {
             node.subscribe(&endpoint, &[kind, &node.id.0].concat(), kind);
         }
-        let (clock, mut was_stalled) = (hub.env.clock(), false);
+        let clock = hub.env.clock();
         loop {
             let next = clock.now().after(HEARTBEAT).floor(TIMER_GRID);
             let mut idle = node.groups.all();
             idle.retain(|group| group.is_idle.load(Relaxed) && !group.is_stalled());
-            let is_stalled = hub.env.disk().is_stalled();
-            if is_stalled != std::mem::replace(&mut was_stalled, is_stalled) {
-                hub.log.warn(format_args!(
-                    "{}",
-                    match is_stalled {
-                        true =>
-                            "JetStream's disk takes no writes; other servers will lead its groups",
-                        false => "JetStream's disk takes writes again",
-                    }
-                ));
-            }
-            if is_stalled {
-                service::publish(hub, &endpoint, |posts| beats.tell_stalled(posts));
-            }
             for groups in idle.chunks(GROUPS_MAX) {
                 service::publish_using(hub, &endpoint, DiskUse::Never, &mut |posts| {
                     beats.send(groups, clock.now(), posts);
@@ -119,29 +99,7 @@ impl Beats {
         }
     }
 
-    fn tell_stalled(&self, posts: &mut Posts) {
-        let (peers, term) = (self.node.peers(), QuietGroup::REFUSED);
-        for peer in peers.ids().filter(|peer| *peer != self.node.id && peers.is_ours(*peer)) {
-            self.post(posts, BEATS, peer, vec![QuietGroup { name: STALLED, term, index: 0 }]);
-        }
-    }
-
-    /// Has the groups in files that this server leads look for another leader.
-    fn replace_leader(&self, stalled: PeerId) {
-        for group in self.node.groups.all() {
-            if group.disk_use == DiskUse::Usual
-                && !group.is_stalled()
-                && group.state_unless_busy().is_none_or(|it| it.core.leader() == Some(stalled))
-            {
-                group.defer([Input::Disconnected(stalled)]);
-            }
-        }
-    }
-
     fn answer(&self, mut beat: Beat<'_>, now: Mono, posts: &mut Posts) {
-        if beat.groups.first().is_some_and(|named| named.name == STALLED) {
-            return self.replace_leader(beat.from);
-        }
         for named in &mut beat.groups {
             let last = Position { term: named.term, index: named.index };
             let group = self.node.groups.get(named.name);
@@ -211,7 +169,7 @@ impl Work for Resume {
 
 impl Group {
     /// The state of an open group that has no input, lock or sync to wait for.
-    fn state_unless_busy(&self) -> Option<Guard<'_, State>> {
+    pub(super) fn state_unless_busy(&self) -> Option<Guard<'_, State>> {
         if self.mailbox.is_busy() || self.ctx.hub.env.buggify("busy at a beat") {
             return None;
         }

@@ -84,6 +84,7 @@ impl Work for Flusher {
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.0.upgrade() else { return };
         group.drive(posts, |state, now| {
+            state.awaits_courier = false;
             let (Some((term, index)), Some(log)) = (state.unsaved.take(), &mut state.log) else {
                 return;
             };

@@ -1,17 +1,17 @@
 //! A planned change of the leader, which leaves no request without an answer.
 //!
-//! The owner withdraws its interest, takes what other servers have sent until then, and
-//! unsubscribes. Once its proposals are committed and answered, the leadership is transferred.
-//! Meanwhile clients get "no responders", and retry. Each wait is short; what outlasts it is lost
-//! as in a crash.
+//! The owner has its subjects held, withdraws its interest, takes what other servers have sent until
+//! then, and unsubscribes. Once its proposals are committed and answered, the leadership is transferred.
+//! Clients of servers without holds get "no responders" meanwhile. Each wait is short; what outlasts it is
+//! lost as in a crash.
 
 use super::{Group, Status};
 use crate::broker::Account;
 use crate::jetstream::common::request::CededTerm;
 use crate::raft::wire::PeerId;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -40,6 +40,10 @@ pub struct HandOver {
     pub(super) group: Arc<Group>,
     /// The term that it ends.
     pub(super) term: u64,
+    /// The members that could lead when it began. Once it has voted, this member hears only from the winner.
+    successors: Vec<PeerId>,
+    /// One of the subjects that are held.
+    pub(super) held: OnceLock<String>,
 }
 
 impl Group {
@@ -58,7 +62,9 @@ impl Group {
             self.ceded_meta_index.store(u64::MAX, Ordering::Relaxed);
             *self.ceded.lock() = Some(Arc::new(CededTerm { group, term, since }));
             drop(state);
-            self.ctx.tasks.spawn_blocking_task(HandOver { group: self.clone(), term }.run());
+            let (successors, held) = (self.successors(), OnceLock::new());
+            let hand_over = HandOver { group: self.clone(), term, successors, held };
+            self.ctx.tasks.spawn_blocking_task(hand_over.run());
         }
         Some(transferred)
     }
@@ -133,7 +139,7 @@ impl Group {
     }
 
     /// The members that could lead next.
-    fn successors(&self) -> Vec<PeerId> {
+    pub(super) fn successors(&self) -> Vec<PeerId> {
         let mut peers = self.responsive_peers(&self.peers());
         peers.retain(|peer| *peer != self.ctx.peer_id() && self.is_online(*peer));
         peers
@@ -143,11 +149,12 @@ impl Group {
 impl HandOver {
     async fn run(self) {
         let group = &self.group;
-        if let Some(owner) = group.owner.upgrade().filter(|_| !group.successors().is_empty()) {
+        if let Some(owner) = group.owner.upgrade().filter(|_| !self.successors.is_empty()) {
             owner.drain(&self).await;
         }
         self.transfer();
         self.await_successor(|| group.leader().is_some() && !group.holds_requests()).await;
+        self.end_holds_for_successor().await;
         group.state.lock().hand_over.take_if(|requested| requested.term == self.term);
     }
 
@@ -168,7 +175,7 @@ impl HandOver {
     pub async fn await_applied(&self) {
         let state = &self.group.state;
         let last = state.lock().core.last().index;
-        self.poll(DRAIN_MAX, || state.lock().core.applied() >= last).await;
+        self.group.wait_until(Some(DRAIN_MAX), || state.lock().core.applied() >= last).await;
     }
 
     /// Transfers the leadership, unless it has ended already.
@@ -189,7 +196,8 @@ impl HandOver {
 
     /// Waits until the next leader is ready, if there can be one.
     pub async fn await_successor(&self, is_ready: impl Fn() -> bool) {
-        self.poll(ELECTION_MAX, || is_ready() || self.group.successors().is_empty()).await;
+        let may_come = || self.successors.iter().any(|peer| self.group.is_online(*peer));
+        self.poll(ELECTION_MAX, || is_ready() || !may_come()).await;
     }
 
     async fn poll(&self, limit: Duration, is_done: impl Fn() -> bool) {

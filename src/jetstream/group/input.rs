@@ -1,7 +1,7 @@
 //! A group's Raft subjects and the dispatch of incoming messages.
 
 use super::log::GroupLog;
-use super::{Group, State, reads};
+use super::{Group, Kind, State, reads};
 use crate::base::disk::DiskUse;
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
@@ -44,7 +44,7 @@ pub enum Input {
     },
     Proposal(Bytes, Bytes),
     Removal(PeerId),
-    /// The routes to this peer have closed.
+    /// This peer's server is gone.
     Disconnected(PeerId),
     /// A beat could not stand in for the heartbeat.
     ResumeHeartbeats,
@@ -113,6 +113,15 @@ impl Service for Group {
         let is_echo = by.posted && arrivals.iter().all(|one| one.sub.sid() == ENTRIES);
         if is_echo && !self.mailbox.is_busy() && self.state.lock().core.is_leader() {
             return;
+        }
+        if arrivals.iter().any(|one| one.sub.sid() == PROPOSALS)
+            && let Some(owner) = self.owner.upgrade()
+        {
+            // The owner's lock comes before the group's.
+            let admits =
+                |one: &&Arrival<'_>| one.sub.sid() != PROPOSALS || owner.admits(one.payload);
+            let inputs = Vec::from_iter(arrivals.iter().filter(admits).filter_map(Input::read));
+            return self.dispatch(inputs.into_iter(), posts);
         }
         self.dispatch(arrivals.iter().filter_map(Input::read), posts);
     }
@@ -250,7 +259,7 @@ impl Group {
 
     /// Whether an entry brings messages that would use up the disk's reserve, in the log and the stream.
     fn lacks_room_for(&self, entry: &AppendEntry) -> bool {
-        self.fills_disk
+        (self.kind, self.disk_use) == (Kind::Stream, DiskUse::Usual)
             && !self.ctx.hub.env.space().has_room_for(2 * entry.bytes().len() as u64)
             && entry.control_entries().count() < entry.len()
     }

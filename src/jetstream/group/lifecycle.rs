@@ -5,11 +5,12 @@
 //! nothing. So does a failed assertion in its group (`invariants`) or in one of its turns.
 
 use super::{Group, HandOver};
+use crate::base::changes::Changes;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Hub;
 use arc_swap::ArcSwapOption;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 /// The state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,14 +123,16 @@ pub struct ReplicaLifecycle {
     damaged: AtomicBool,
     /// Whether it has been [`ReplicaState::Failed`].
     failed: AtomicBool,
-    replica: OnceLock<Weak<dyn Halt>>,
+    /// The replica to halt on a failure.
+    replica: Weak<dyn Halt>,
+    pub(super) changes: Arc<Changes>,
     /// `None` for a replica that runs alone.
     group: ArcSwapOption<Group>,
 }
 
 impl ReplicaLifecycle {
     /// The lifecycle of a replica that is being opened.
-    pub fn new(hub: &Arc<Hub>, label: String) -> Self {
+    pub(super) fn new(hub: &Arc<Hub>, label: String, replica: Weak<dyn Halt>) -> Self {
         Self {
             hub: hub.clone(),
             label,
@@ -137,14 +140,10 @@ impl ReplicaLifecycle {
             leads: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             failed: AtomicBool::new(false),
-            replica: OnceLock::new(),
+            replica,
+            changes: Arc::default(),
             group: ArcSwapOption::empty(),
         }
-    }
-
-    /// Names the replica to halt on a failure.
-    pub fn attach(&self, replica: &Arc<impl Halt + 'static>) {
-        self.replica.get_or_init(|| Arc::downgrade(replica) as _);
     }
 
     /// The current state.
@@ -222,8 +221,11 @@ impl ReplicaLifecycle {
 
     /// Leaves the group, for a replica that goes on alone.
     pub fn take_group(&self) -> Option<Arc<Group>> {
-        let _state = self.state.lock();
-        self.group.swap(None)
+        let state = self.state.lock();
+        let group = self.group.swap(None);
+        drop(state);
+        self.changes.announce();
+        group
     }
 
     /// Stops leading and leaves the group, in order to [`Transition::Reopen`] or to
@@ -233,7 +235,10 @@ impl ReplicaLifecycle {
         let mut state = self.state.lock();
         let led = state.leads();
         self.enter(&mut state, transition);
-        (led, self.group.swap(None))
+        let group = self.group.swap(None);
+        drop(state);
+        self.changes.announce();
+        (led, group)
     }
 
     fn change(
@@ -248,6 +253,7 @@ impl ReplicaLifecycle {
         }
         let after = *state;
         drop(state);
+        self.changes.announce();
         if after == ReplicaState::Failed && before != after {
             let problem = match transition {
                 Transition::Fail => format!("{} has panicked", self.label),
@@ -258,7 +264,7 @@ impl ReplicaLifecycle {
                 Some(group) => group.abort(&problem),
                 None => self.hub.log.error(format_args!("Invariant violated: {problem}")),
             }
-            if let Some(replica) = self.replica.get().and_then(Weak::upgrade) {
+            if let Some(replica) = self.replica.upgrade() {
                 replica.halt();
             }
         }
@@ -288,6 +294,12 @@ mod tests {
     use crate::logging::Logger;
     use std::sync::Arc;
 
+    struct Idle;
+
+    impl super::Halt for Idle {
+        fn halt(self: Arc<Self>) {}
+    }
+
     fn after(transitions: &[Transition]) -> Option<ReplicaState> {
         transitions.iter().try_fold(Opening, |state, transition| state.next(*transition))
     }
@@ -310,7 +322,8 @@ mod tests {
     fn damage_is_still_known_after_a_stop() {
         let env = Env::simulated(7);
         let hub = Arc::new(Hub::new(env.clone(), Logger::none(&env), TaskScope::new()));
-        let lifecycle = super::ReplicaLifecycle::new(&hub, String::new());
+        let nobody = std::sync::Weak::<Idle>::new();
+        let lifecycle = super::ReplicaLifecycle::new(&hub, String::new(), nobody);
         lifecycle.apply(FindDamage);
         lifecycle.leave(Stop);
         assert!(lifecycle.is_damaged());

@@ -7,7 +7,7 @@
 
 use super::Group;
 use super::input::Input;
-use crate::base::lock::{Mutex, Rank};
+use crate::base::queue::{ONE_LINE, Queue, Worker};
 use std::sync::Arc;
 
 /// Bytes in a mailbox above which messages are dropped, as a network might drop them.
@@ -15,26 +15,18 @@ const BYTES_MAX: usize = 32 << 20;
 
 /// Input that waits for a blocking thread.
 #[derive(Debug)]
-pub struct Mailbox(Mutex<Queue>);
-
-#[derive(Debug, Default)]
-struct Queue {
-    waiting: Vec<Input>,
-    bytes: usize,
-    /// A thread is emptying the mailbox, or is about to.
-    is_busy: bool,
-}
+pub struct Mailbox(Queue<Input>);
 
 impl Default for Mailbox {
     fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, Queue::default()))
+        Self(Queue::new(1))
     }
 }
 
 impl Mailbox {
     /// Whether new input has to queue behind earlier input.
     pub fn is_busy(&self) -> bool {
-        self.0.lock().is_busy
+        !self.0.is_idle()
     }
 }
 
@@ -46,38 +38,31 @@ impl Group {
 
     /// Has a blocking thread handle this input, after all that waits already.
     pub(super) fn defer(self: &Arc<Self>, inputs: impl IntoIterator<Item = Input>) {
-        let mut queue = self.mailbox.0.lock();
+        let mut worker = None;
         for input in inputs {
             // Nothing would repeat a lost timer.
-            if queue.bytes < BYTES_MAX || matches!(input, Input::Due(_) | Input::ResumeHeartbeats) {
-                queue.bytes += input.size();
-                queue.waiting.push(input);
-            }
+            let is_timer = matches!(input, Input::Due(_) | Input::ResumeHeartbeats);
+            let (bytes, bytes_max) = (input.size(), if is_timer { usize::MAX } else { BYTES_MAX });
+            let pushed = self.mailbox.0.try_push(ONE_LINE, input, bytes, bytes_max);
+            worker = worker.or(pushed.ok().flatten());
         }
-        if !queue.waiting.is_empty() && !std::mem::replace(&mut queue.is_busy, true) {
-            drop(queue);
-            self.empty_mailbox_soon();
+        if let Some(worker) = worker {
+            self.empty_mailbox_soon(worker);
         }
     }
 
     /// Handles one batch, then lets the other groups have their turn.
-    fn empty_mailbox_soon(self: &Arc<Self>) {
+    fn empty_mailbox_soon(self: &Arc<Self>, mut worker: Worker<Input>) {
+        let Some(first) = worker.next() else { return };
         let group = self.clone();
         self.ctx.elections.spawn(move || {
-            let inputs = {
-                let mut queue = group.mailbox.0.lock();
-                queue.bytes = 0;
-                std::mem::take(&mut queue.waiting)
-            };
+            let further = std::iter::from_fn(|| worker.join(ONE_LINE, |_| true));
+            let further = further.take(group.mailbox.0.load().waiting);
+            let inputs: Vec<Input> = [first].into_iter().chain(further).collect();
             group.drive_outside_delivery(|state, now| {
                 inputs.into_iter().for_each(|input| group.receive(state, now, input));
             });
-            let mut queue = group.mailbox.0.lock();
-            queue.is_busy = !queue.waiting.is_empty();
-            if queue.is_busy {
-                drop(queue);
-                group.empty_mailbox_soon();
-            }
+            group.empty_mailbox_soon(worker);
         });
     }
 }

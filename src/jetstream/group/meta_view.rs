@@ -2,6 +2,7 @@
 
 use super::{Group, Node};
 use crate::base::Mono;
+use crate::base::changes::Changes;
 use crate::broker::service;
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup, StreamAssignment};
 use crate::jetstream::plan::lifecycle::Lifecycle;
@@ -79,13 +80,18 @@ impl Node {
         self.meta.lock().applied
     }
 
-    /// Waits for [`Node::has_applied`], within `timeout` and while that `is_needed`.
-    pub async fn await_applied(&self, index: u64, timeout: Duration, is_needed: impl Fn() -> bool) {
-        let clock = self.ctx.hub.env.clock();
-        let began = clock.now();
-        while !self.has_applied(index) && is_needed() && clock.now().since(began) < timeout {
-            clock.sleep(Duration::from_millis(1) + clock.now().since(began) / 8).await;
-        }
+    /// Waits for [`Node::has_applied`], within `timeout` and while that `is_needed`. What that depends on
+    /// is announced by `own`.
+    pub(in crate::jetstream) async fn await_applied(
+        &self,
+        index: u64,
+        timeout: Duration,
+        own: &Changes,
+        is_needed: impl Fn() -> bool,
+    ) {
+        let Some(meta) = self.meta_group() else { return };
+        let ends = move || self.has_applied(index) || !is_needed();
+        self.ctx.wait_until(&[&meta.changes, own], Some(timeout), ends).await;
     }
 
     /// The last contact with a meta leader; `None` also if the group stays busy for `wait`.

@@ -19,14 +19,18 @@
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
 //! | `hand_over.rs` | a planned change of the leader |
+//! | `holds.rs` | publishers wait meanwhile |
 //! | `beats.rs` | one message to each server, for the heartbeats of all quiet groups |
-//! | `failover.rs` | noticing that a leader's server is gone |
+//! | `pulses.rs` | noticing that a leader's server is gone |
+//! | `balance.rs` | moving leaders off a cut link, and spreading them |
 //! | `owner.rs` | delivering events to the owner, in order |
-//! | `lifecycle.rs` | the states of a stream's or consumer's replica |
+//! | `driver.rs` | what the replicas of streams and consumers do alike |
+//! | `lifecycle.rs` | the states of such a replica |
 //! | `invariants.rs` | stopping the member after a failed assertion |
 //! | `reads.rs` | reads that a quorum confirms |
 //! | `snapshots.rs` | snapshots and log compaction |
 //! | `durability.rs` | syncing the log |
+//! | `courier.rs` | one write for the entries of many groups |
 //! | `memory.rs` | counts the log's memory against its account |
 //! | `recent.rs` | a cache of entries that the owner has not seen yet |
 //! | `running.rs` | all groups of this server |
@@ -38,12 +42,15 @@
 //! goes to a blocking thread.
 
 mod actions;
+mod balance;
 mod beats;
 mod control;
+mod courier;
+mod driver;
 mod durability;
 pub mod extensions;
-mod failover;
 mod hand_over;
+mod holds;
 pub mod info;
 mod input;
 mod invariants;
@@ -55,6 +62,7 @@ mod meta_view;
 pub mod node;
 mod open;
 mod owner;
+mod pulses;
 mod read_index;
 mod reads;
 mod recent;
@@ -65,12 +73,17 @@ mod shared_logs;
 mod snapshots;
 mod status;
 
+pub use balance::Balancer;
 pub use beats::Beats;
+pub(in crate::jetstream) use driver::Replicated;
+pub use driver::{Deferred, Driver, Role};
 pub use hand_over::{Drain, HandOver};
+pub use holds::Holder;
 pub(in crate::jetstream) use invariants::checked;
 pub use lifecycle::{Halt, ReplicaLifecycle, ReplicaState, Transition};
 pub use node::Node;
 pub use owner::{ApplyResult, Event, Owner};
+pub use pulses::Pulser;
 pub use recent::EntryCache;
 pub use running::Groups;
 pub use setup::{Founding, GroupSetup};
@@ -79,6 +92,7 @@ pub use status::{Health, Status};
 
 use crate::base::Mono;
 use crate::base::call::Call;
+use crate::base::changes::Changes;
 use crate::base::disk::DiskUse;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
@@ -87,6 +101,7 @@ use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::common::footprint::Footprint;
 use crate::jetstream::common::overhead::Charge;
 use crate::jetstream::common::request::CededTerm;
+use crate::jetstream::common::subjects::META;
 use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Timed, TimerLane};
 use crate::model::StorageType;
@@ -106,6 +121,14 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
+/// What a group replicates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Meta,
+    Stream,
+    Consumer,
+}
+
 /// A member of a group.
 #[derive(Debug)]
 pub struct Group {
@@ -117,8 +140,7 @@ pub struct Group {
     pub created: Mono,
     /// Whether the whole group began then.
     pub is_new: bool,
-    /// Whether its entries are messages for a stream's files.
-    fills_disk: bool,
+    kind: Kind,
     /// The member's term at that time.
     first_term: u64,
     /// See [`Group::elected_term`].
@@ -130,6 +152,8 @@ pub struct Group {
     endpoint: OnceLock<Arc<Endpoint>>,
     subjects: Subjects,
     owner: Weak<dyn Owner>,
+    /// Announces each change of its status.
+    pub(in crate::jetstream) changes: Arc<Changes>,
     dispatcher: Arc<EventDispatcher>,
     mailbox: Mailbox,
     /// Whether work under its lock may wait for the disk.
@@ -146,6 +170,8 @@ pub struct Group {
     ceded_meta_index: AtomicU64,
     /// See [`Group::leads_in`]; 0 if it does not lead.
     led_term: AtomicU64,
+    /// The balancer leaves it alone until this [`Mono`].
+    stays_until: AtomicU64,
     /// An invariant has failed.
     aborted: AtomicBool,
     /// Whether the next beat is to look at this group.
@@ -180,11 +206,17 @@ struct State {
     outbox: Posts,
     /// A thread is sending this group's messages.
     sending: bool,
+    /// The courier will have its unsaved entries written.
+    awaits_courier: bool,
+    /// Counts it among the groups with proposals in flight.
+    in_flight: Option<Held>,
     /// The last ack to the leader: when, where and what.
     last_ack: Option<(Mono, Bytes, AppendEntryResponse)>,
     events: EventQueue,
     reads: Reads,
     hand_over: Option<Box<hand_over::Requested>>,
+    /// The term in which an operator wants this member to lead.
+    chosen_for: u64,
     /// The earliest deadline queued for this group.
     timer: Option<Mono>,
     /// The inbox of the current catch-up.
@@ -242,6 +274,14 @@ impl Group {
         let progressed = start.new.then(|| AtomicU64::new(now.0));
         let is_new = start.new && !start.joins;
         let mut core = Core::new(now, start);
+        let kind = match setup.labels.get("type").map(String::as_str) {
+            Some("stream") => Kind::Stream,
+            Some("consumer") => Kind::Consumer,
+            _ => Kind::Meta,
+        };
+        if kind == Kind::Consumer {
+            core.delay_commit_notices();
+        }
         core.set_assigned(setup.assigned);
         match setup.founding {
             Some(Founding::BringsState(state)) => core.set_initial_state(state),
@@ -262,8 +302,7 @@ impl Group {
             ArcSwap::new(control::own_traffic(node, &account, core.peers()).unwrap_or(system));
         let group = Arc::new_cyclic(|me: &Weak<Self>| Self {
             subjects: Subjects::new(&setup.name, &mut env.rng()),
-            fills_disk: setup.storage == StorageType::File
-                && setup.labels.get("type").is_some_and(|kind| kind == "stream"),
+            kind,
             name: setup.name,
             account,
             created: now,
@@ -274,6 +313,7 @@ impl Group {
             node: Arc::downgrade(node),
             traffic,
             endpoint: OnceLock::new(),
+            changes: owner.upgrade().map(|owner| owner.changes()).unwrap_or_default(),
             owner,
             dispatcher: EventDispatcher::new(me, disk_use),
             disk_use,
@@ -297,10 +337,13 @@ impl Group {
                     sync_at: None,
                     outbox: Posts::default(),
                     sending: false,
+                    awaits_courier: false,
+                    in_flight: None,
                     last_ack: None,
                     events: EventQueue::beginning_with(opened.snapshot),
                     reads: Reads::default(),
                     hand_over: None,
+                    chosen_for: 0,
                     timer: None,
                     inbox: None,
                     leader_since: None,
@@ -315,6 +358,7 @@ impl Group {
             ceded_meta_index: AtomicU64::new(0),
             progressed,
             led_term: AtomicU64::new(0),
+            stays_until: AtomicU64::new(0),
             aborted: AtomicBool::new(false),
             is_idle: AtomicBool::new(false),
             syncs: match node.shared_logs() {
@@ -364,6 +408,8 @@ impl Group {
         state.log.as_ref()?;
         let driven = checked(|| {
             work(&mut state, now);
+            let core = &state.core;
+            assert!(core.applied() <= core.commit(), "only committed entries are applied");
             self.execute_actions(&mut state, now, posts)
         });
         let executed = driven.map_err(|problem| self.abort_locked(&mut state, &problem)).ok()?;
@@ -372,12 +418,25 @@ impl Group {
         }
         if state.unsaved.is_some() {
             // The owner gets its events afterwards, so that the ack does not wait for them.
-            posts.later(self.dispatcher.flusher());
+            if !state.awaits_courier {
+                posts.later(self.dispatcher.flusher());
+            }
         } else if state.events.begin() {
             posts.later(self.dispatcher.clone());
         }
         self.arm(&mut state, now);
+        drop(state);
+        self.changes.announce();
         Some(())
+    }
+
+    /// Waits until a condition on its status `holds`. Returns false after `limit`, or if JetStream stops.
+    pub(in crate::jetstream) async fn wait_until(
+        &self,
+        limit: Option<std::time::Duration>,
+        holds: impl Fn() -> bool,
+    ) -> bool {
+        self.ctx.wait_until(&[&self.changes], limit, holds).await
     }
 
     /// Like [`Group::drive`], for callers outside a delivery.
@@ -399,7 +458,7 @@ impl Group {
         self.ctx.hub.log.error(format_args!("RAFT [{}] Critical write error: {error}", self.name));
         self.shut_down(state);
         // Without its meta member, the server would go on serving streams that the cluster deletes.
-        if let Some(error) = error.io().filter(|error| concerns_all_streams(error)) {
+        if let Some(error) = error.io().filter(|it| self.name == META || concerns_all_streams(it)) {
             self.ctx.disk_failed(&self.name, self.endpoint(), error);
         }
     }
@@ -422,9 +481,10 @@ impl Group {
         self.traffic.load().sublist.remove_batch(&state.subs);
         state.subs.drain(..).for_each(|sub| sub.close());
         state.recent = EntryCache::default();
-        (state.memory, state.unsaved) = (None, None);
+        (state.memory, state.unsaved, state.in_flight) = (None, None, None);
         state.footprint.set(0);
         state.held.clear();
+        self.changes.announce();
         state.log.take()
     }
 
@@ -446,7 +506,10 @@ impl Group {
     /// # Errors
     /// When this member does not lead in that term.
     pub fn propose(&self, term: u64, batch: Batch, posts: &mut Posts) -> Result<u64, ProposeError> {
-        let proposed = self.drive(posts, |state, now| state.core.propose(now, term, batch));
+        let proposed = self.drive(posts, |state, now| {
+            self.call_courier(state);
+            state.core.propose(now, term, batch)
+        });
         proposed.unwrap_or(Err(ProposeError::NotLeader))
     }
 

@@ -1,6 +1,8 @@
 //! This server as a member of its cluster: what its Raft groups share, and its messages to other
 //! servers.
 
+use super::balance::Balance;
+use super::holds::HoldTable;
 use super::read_index::Rounds;
 use super::{Group, Groups, SharedLogs};
 use crate::base::lock::{Mutex, Rank};
@@ -13,9 +15,10 @@ use crate::jetstream::plan::desired::Stamp;
 use crate::jetstream::plan::meta_state::MetaState;
 use crate::jetstream::plan::migration;
 use crate::jetstream::plan::peers::{Peer, Peers};
+use crate::jetstream::plan::pulses::Pulses;
 use crate::model::Time;
 use crate::raft::wire::PeerId;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Asks all servers to publish their statistics.
@@ -36,6 +39,12 @@ pub struct Node {
     pub(super) shared_logs: OnceLock<Arc<SharedLogs>>,
     pub(super) requester: Arc<Requester>,
     pub(super) read_rounds: Rounds,
+    pub(super) holds: Mutex<HoldTable>,
+    /// How many holds no leader has ended in time.
+    pub holds_timed_out: AtomicU64,
+    pub(super) pulses: Mutex<Pulses>,
+    /// Its part in balancing leaders.
+    pub balance: Balance,
     /// What this server does as the leader of migrating groups, by their names.
     pub(in crate::jetstream) migrations: Mutex<SortedMap<String, migration::Status>>,
     peers: Mutex<Arc<Peers>>,
@@ -48,7 +57,7 @@ pub struct Node {
 
 impl Node {
     /// A node that knows only itself, as `own`.
-    pub fn new(ctx: &Arc<Context>, own: Peer) -> Arc<Self> {
+    pub fn new(ctx: &Arc<Context>, own: Peer, has_gateways: bool) -> Arc<Self> {
         Arc::new(Self {
             ctx: ctx.clone(),
             id: ctx.peer_id(),
@@ -58,6 +67,10 @@ impl Node {
             shared_logs: OnceLock::new(),
             requester: Requester::new(&ctx.hub, Hears::Servers),
             read_rounds: Rounds::default(),
+            holds: Mutex::new(Rank::Leaf, HoldTable::new()),
+            holds_timed_out: AtomicU64::new(0),
+            pulses: Mutex::new(Rank::Leaf, Pulses::default()),
+            balance: Balance::new(has_gateways),
             migrations: Mutex::new(Rank::Leaf, SortedMap::new()),
             peers: Mutex::new(Rank::Leaf, Arc::new(Peers::new(own))),
             subs: Mutex::new(Rank::Leaf, Vec::new()),

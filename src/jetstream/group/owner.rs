@@ -4,6 +4,7 @@ use super::actions::Sender;
 use super::durability::Flusher;
 use super::invariants::checked;
 use super::{Drain, Group, HandOver, State};
+use crate::base::changes::Changes;
 use crate::base::disk::DiskUse;
 use crate::base::limits::LONG_STEP_TIME;
 use crate::base::tasks;
@@ -94,6 +95,26 @@ pub trait Owner: Send + Sync {
     /// Whether its events may wait for the disk although the group's log is in memory.
     fn disk_use(&self) -> DiskUse {
         DiskUse::Never
+    }
+
+    /// Where the group announces its changes, if the owner waits for those together with its own.
+    fn changes(&self) -> Arc<Changes> {
+        Arc::default()
+    }
+
+    /// Whether the leader may append an entry that another server has forwarded.
+    fn admits(&self, _entry: &[u8]) -> bool {
+        true
+    }
+
+    /// Whether its clients would not notice a planned change of the leader, which this server is. Blocks.
+    fn may_move(&self) -> bool {
+        false
+    }
+
+    /// Whether this follower would serve at once if it were elected. Blocks.
+    fn could_lead(&self) -> bool {
+        true
     }
 
     /// The owner's state after all delivered events; `None` if it is unavailable.
@@ -312,7 +333,9 @@ impl Work for EventDispatcher {
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.group.upgrade() else { return };
         let until = self.in_tasks_until.load(Ordering::Relaxed);
-        match until > 0 && group.ctx.hub.env.clock().now().0 < until {
+        // One route's reader gets the commits of all groups, and other cores can apply them meanwhile.
+        let spreads = group.ctx.has_many_cores && posts.has_work();
+        match spreads || until > 0 && group.ctx.hub.env.clock().now().0 < until {
             true => group.deliver_in_task(),
             false => group.deliver_event(posts),
         }

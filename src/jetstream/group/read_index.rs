@@ -41,6 +41,22 @@ impl Node {
         }
     }
 
+    /// Waits until this server has carried out all that was committed before this call, while it leads
+    /// `group` in `term`. Returns whether it has. Blocks.
+    pub async fn await_current_table(&self, group: &Group, term: u64) -> bool {
+        let goes_on = || group.led_term() == Some(term) && !self.ctx.tasks.is_cancelled();
+        while goes_on() && self.meta_group().is_some() {
+            // An index that is not committed may never be reached.
+            if let Some(index) = self.meta_read_index().await {
+                self.await_applied(index, LEADER_WAIT, &group.changes, &goes_on).await;
+                if self.has_applied(index) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
     async fn ask_meta_leader(&self, meta: &Group) -> Option<u64> {
         let leader = meta.leader()?;
         if leader != self.id {

@@ -1,5 +1,6 @@
 //! Runs the log that all groups share: its start, syncs, upkeep and end.
 
+use super::courier::Courier;
 use super::durability::SyncRequest;
 use super::{Group, Node, checked};
 use crate::base::fs::is_no_room;
@@ -31,6 +32,7 @@ pub struct SharedLogs {
     ctx: Arc<Context>,
     node: Weak<Node>,
     pub(super) wal: Arc<Wal>,
+    pub(super) courier: Courier,
     syncs: CommitHandle,
     waiting: Mutex<Waiting>,
     /// Keeps the export apart from the removal of imported folders.
@@ -78,6 +80,7 @@ impl Node {
             ctx: ctx.clone(),
             node: Arc::downgrade(self),
             wal,
+            courier: Courier::default(),
             // A thread of its own, so that votes never wait for the syncs of streams.
             syncs: CommitPool::new(&ctx.tasks, 1).join(Arc::new(Syncer(me.clone()))),
             waiting: Mutex::new(Rank::Leaf, Waiting::default()),

@@ -166,6 +166,13 @@ impl Group {
         }
     }
 
+    /// See [`Core::is_in_touch`](crate::raft::core::Core::is_in_touch). Does not wait for a member that is
+    /// at work.
+    pub fn is_in_touch(&self) -> bool {
+        let state = self.state.lock_within(Duration::ZERO);
+        state.is_none_or(|state| state.core.is_in_touch(self.ctx.hub.env.clock().now()))
+    }
+
     /// The leader, if one is known.
     pub fn leader(&self) -> Option<PeerId> {
         self.state.lock().core.leader()

@@ -11,10 +11,6 @@ use crate::jetstream::plan::planner::Planner;
 use crate::jetstream::plan::table::{Change, Table};
 use crate::model::{StorageType, Time};
 use crate::raft::wire::{Batch, EntryKind, PeerId};
-use std::time::Duration;
-
-/// The polling interval while an account waits for its proposals.
-const POLL: Duration = Duration::from_millis(10);
 
 type Decision<'a> = Box<dyn FnOnce(&Table) -> Result<Vec<Change>, ApiError> + 'a>;
 
@@ -22,8 +18,8 @@ impl Cluster {
     /// On the leader, waits while too many of an account's changes are not applied. A request of a
     /// few bytes proposes a whole configuration.
     pub async fn await_proposals(&self, account: &str) {
-        while self.is_full(account) && !self.ctx.tasks.is_cancelled() {
-            self.ctx.hub.env.clock().sleep(POLL).await;
+        if let Some(group) = self.node.meta_group() {
+            group.wait_until(None, || !self.is_full(account)).await;
         }
     }
 

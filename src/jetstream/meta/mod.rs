@@ -24,12 +24,10 @@ mod waits;
 
 pub use extension::HubLink;
 
-use crate::base::Mono;
 use crate::base::disk::DiskUse;
 use crate::base::limits::REPORT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
-use crate::base::sorted::SortedMap;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Posts, Service, service};
 use crate::jetstream::assets::accounts::EnabledAccounts;
@@ -39,7 +37,7 @@ use crate::jetstream::common::subjects::{
 };
 use crate::jetstream::context::Context;
 use crate::jetstream::group::node::ASK_STATSZ;
-use crate::jetstream::group::{Beats, Group, GroupSetup, Node, Owner};
+use crate::jetstream::group::{Balancer, Beats, Group, GroupSetup, Holder, Node, Owner, Pulser};
 use crate::jetstream::plan::peers::Peer;
 use crate::model::StorageType;
 use crate::raft::log::LogError;
@@ -65,6 +63,8 @@ pub struct Setting {
     /// The number of servers in the configured routes and gateways: a new meta group's minimum
     /// size.
     pub expected: usize,
+    /// Whether it may be connected to other clusters.
+    pub has_gateways: bool,
     /// Whether a hub leads the meta group.
     pub hub: HubLink,
     /// The server's accounts.
@@ -90,8 +90,6 @@ pub struct Cluster {
     /// Threads for what other servers report about streams and consumers, which may be thousands.
     reports: ThreadShare,
     failed_creations: Mutex<results::FailedCreations>,
-    /// Until when each other server's disk counts as full.
-    full_disks: Mutex<SortedMap<PeerId, Mono>>,
     /// The names of the members, as they were saved last.
     names: ArcSwap<Vec<String>>,
     endpoint: Arc<Endpoint>,
@@ -100,8 +98,8 @@ pub struct Cluster {
 impl Cluster {
     /// A member that has yet to [`Cluster::start`].
     pub fn new(enabled: &Arc<EnabledAccounts>, setting: Setting) -> Arc<Self> {
-        let Setting { own, expected, hub, accounts, unique_tag } = setting;
-        let (ctx, node) = (&enabled.ctx, Node::new(&enabled.ctx, own));
+        let Setting { own, expected, has_gateways, hub, accounts, unique_tag } = setting;
+        let (ctx, node) = (&enabled.ctx, Node::new(&enabled.ctx, own, has_gateways));
         Arc::new_cyclic(|me: &Weak<Self>| Self {
             ctx: ctx.clone(),
             assets: Assets::new(&node, enabled, accounts),
@@ -112,7 +110,6 @@ impl Cluster {
             deciding: Mutex::new(Rank::Deciding, ()),
             reports: ThreadShare::new(&ctx.tasks, REPORT_THREADS_MAX),
             failed_creations: Mutex::new(Rank::Leaf, results::FailedCreations::new()),
-            full_disks: Mutex::new(Rank::Leaf, SortedMap::new()),
             names: ArcSwap::default(),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
         })
@@ -163,7 +160,6 @@ impl Cluster {
             CONSUMER_CREATE,
             CONSUMER_DELETE,
             memory::OVERDRAWN,
-            full_disks::FULL,
         ] {
             self.node.subscribe(&self.endpoint, subject, subject);
         }
@@ -181,6 +177,11 @@ impl Cluster {
             self.ctx.tasks.spawn_abortable(shared.clone().run());
         }
         self.ctx.tasks.spawn_abortable(Beats::run(self.node.clone()));
+        self.ctx.tasks.spawn_abortable(Pulser::run(self.node.clone()));
+        self.ctx.tasks.spawn_abortable(Balancer::run(self.node.clone()));
+        let assets = self.assets.clone();
+        let account = Box::new(move |name: &str| assets.server_accounts.get(name));
+        self.ctx.tasks.spawn_abortable(Holder::run(self.node.clone(), account));
         tokio::join!(
             self.assets.clone().run(),
             self.run_upkeep(),
@@ -275,11 +276,6 @@ impl Service for Cluster {
                 memory::OVERDRAWN => {
                     let (cluster, peer) = (self.clone(), PeerId::decode(arrival.payload));
                     self.reports.spawn(move || peer.into_iter().for_each(|it| cluster.spare(it)));
-                }
-                full_disks::FULL => {
-                    PeerId::decode(arrival.payload)
-                        .into_iter()
-                        .for_each(|it| self.note_full_disk(it));
                 }
                 USAGE => self.assets.take_usage(arrival),
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),

@@ -163,6 +163,7 @@ impl Cluster {
     /// enough. Blocks.
     fn advance(self: &Arc<Self>, index: u64) {
         self.node.meta.lock().applied = index;
+        self.node.meta_group().inspect(|group| group.changes.announce());
         self.renew_lease(TICK);
         if self.node.meta.lock().is_confirmed() {
             self.assets.open_unconfirmed();

@@ -358,9 +358,19 @@ pub struct Assigned {
     pub stream: Arc<StreamAssignment>,
     /// Its consumers by name.
     pub consumers: SortedMap<String, Arc<ConsumerAssignment>>,
+    /// Whether one may have been deleted. A snapshot does not tell.
+    pub may_have_lost_consumers: bool,
 }
 
 impl Assigned {
+    /// A stream whose history is unknown.
+    pub fn new(
+        stream: Arc<StreamAssignment>,
+        consumers: SortedMap<String, Arc<ConsumerAssignment>>,
+    ) -> Self {
+        Self { stream, consumers, may_have_lost_consumers: true }
+    }
+
     /// The configuration of `asked`, and perhaps those of its siblings, by name. Only its own is sure to
     /// hold the name: adding one copies the configuration.
     pub fn consumer_configs(
@@ -391,7 +401,7 @@ mod tests {
             (name.to_owned(), Arc::new(ConsumerAssignment::read(text.as_bytes()).unwrap()))
         };
         let stream = Arc::new(StreamAssignment::read(br#"{"stream":{}}"#).unwrap());
-        let assigned = Assigned { stream, consumers: ["a", "b"].map(consumer).into() };
+        let assigned = Assigned::new(stream, ["a", "b"].map(consumer).into());
         let configs = assigned.consumer_configs("a", true);
         assert_eq!(assigned.consumer_configs("a", false), configs[..1]);
         assert_eq!(configs[0].1.name, "a");

@@ -3,6 +3,7 @@
 //! | module | owns |
 //! | --- | --- |
 //! | [`assignment`] | stream and consumer assignments, in upstream's JSON |
+//! | [`balance`] | which leaders a server gives away |
 //! | [`bounds`] | the sizes of configurations |
 //! | [`catalog`] | the configurations of an account's streams, with indexes |
 //! | [`consumer_config`] | defaults and checks of a consumer's configuration |
@@ -18,6 +19,7 @@
 //! | [`peers`] | known servers, with their limits and usage |
 //! | [`placement`] | which servers get a stream |
 //! | [`planner`] | the inputs of the meta leader's decisions |
+//! | [`pulses`] | which servers are alive, and reach each other |
 //! | [`reconcile`] | the meta leader's part in a move or scaling |
 //! | [`stream_config`] | defaults and checks of a stream's configuration |
 //! | [`table`] | the table of all assignments |
@@ -26,6 +28,7 @@
 //! | [`table_size`] | the limits of its size |
 
 pub mod assignment;
+pub mod balance;
 pub mod bounds;
 pub mod catalog;
 pub mod consumer_config;
@@ -42,6 +45,7 @@ pub mod offline;
 pub mod peers;
 pub mod placement;
 pub mod planner;
+pub mod pulses;
 pub mod reconcile;
 pub mod stream_config;
 pub mod table;

@@ -2,10 +2,10 @@
 //! they are, and requests about them are answered with the reason.
 
 use super::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
+use crate::base::json::Decoder;
 use crate::base::sorted::SortedMap;
 use crate::jetstream::metadata::{self, Metadata};
 use crate::model::{ConsumerConfig, StreamConfig};
-use crate::wire::json::Decoder;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 

@@ -14,6 +14,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(150);
 /// The capability bit of servers that follow `cluster_traffic`.
 const OWN_TRAFFIC: u64 = 4;
 
+/// The key in the metadata of a server that, as a stream's leader, stamps messages with their limits.
+pub const STAMPS_KEY: &str = "_nats.stamps";
+
 /// A server.
 #[derive(Clone, Debug, Default)]
 pub struct Peer {
@@ -43,6 +46,8 @@ pub struct Peer {
     pub needs_system_traffic: bool,
     /// The extensions that it runs, separated by commas.
     pub extensions: String,
+    /// See [`STAMPS_KEY`].
+    pub stamps_messages: bool,
 }
 
 impl Peer {
@@ -149,6 +154,7 @@ impl Peers {
             is_legacy: version.next().zip(version.next()).is_some_and(|version| version < (2, 15)),
             needs_system_traffic: server.jetstream && server.flags & OWN_TRAFFIC == 0,
             extensions: server.metadata.get(SERVER_KEY).cloned().unwrap_or_default(),
+            stamps_messages: server.metadata.contains_key(STAMPS_KEY),
             id: server.id,
             cluster: server.cluster,
             domain: server.domain,
@@ -234,6 +240,11 @@ impl Peers {
     /// All servers.
     pub fn all(&self) -> Vec<(PeerId, Peer)> {
         self.0.iter().map(|(id, peer)| (*id, peer.clone())).collect()
+    }
+
+    /// The same, without copies.
+    pub fn iter(&self) -> impl Iterator<Item = (PeerId, &Peer)> {
+        self.0.iter().map(|(id, peer)| (*id, peer))
     }
 
     /// Whether none of these servers is up.

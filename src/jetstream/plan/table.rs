@@ -261,7 +261,8 @@ impl Table {
                     }
                     None if matches!(change, Change::StreamUpdate(_)) => return,
                     None => {
-                        let new = Assigned { stream: stream.clone(), consumers: SortedMap::new() };
+                        let (stream, consumers) = (stream.clone(), SortedMap::new());
+                        let new = Assigned { stream, consumers, may_have_lost_consumers: false };
                         streams.insert(name.to_owned(), new);
                     }
                 }
@@ -292,6 +293,7 @@ impl Table {
                         == Some(&consumer.group.name)
                     {
                         stream.consumers.remove(&consumer.name);
+                        stream.may_have_lost_consumers = true;
                     }
                 }
             }
@@ -363,7 +365,7 @@ impl Table {
                 (consumer.name.clone(), Arc::new(consumer))
             };
             let consumers = consumers.unwrap_or_default().into_iter().map(named).collect();
-            let (account, one) = (stream.account().to_owned(), Assigned { stream, consumers });
+            let (account, one) = (stream.account().to_owned(), Assigned::new(stream, consumers));
             table.size.add(&account, table_size::of_assigned(&one));
             table.size.add_tokens(&account, table_size::filter_tokens(one.consumers.values()));
             table.loads.insert(&one.stream);

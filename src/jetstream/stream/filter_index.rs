@@ -5,15 +5,30 @@
 //! and only the last ack of a message has all consumers asked.
 
 use crate::ds::generic_sublist::GenericSublist;
+use crate::wire::subject::has_wildcard;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// The most consumers in one step of a search.
 const STEP_MAX: usize = 64;
 
+/// With more filters with wildcards, the index notes their matches. That spares each consumer a look at the
+/// messages of all others.
+const FEW_PATTERNS: usize = 16;
+/// The most matches that it keeps of one filter.
+const MATCHES_MAX: usize = 32;
+
+/// The last messages that match a filter. They may have been removed since.
+#[derive(Debug, Default)]
+struct Matches {
+    /// All from this sequence on are listed, if the index has seen all messages.
+    since: u64,
+    seqs: VecDeque<u64>,
+}
+
 /// A consumer under one of its filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct FilterEntry {
+pub struct FilterEntry {
     /// The number of the filter.
     filter: u64,
     /// The consumer's id.
@@ -22,7 +37,7 @@ pub(super) struct FilterEntry {
 
 /// The ids of consumers by filter.
 #[derive(Debug, Default)]
-pub(super) struct FilterIndex {
+pub struct FilterIndex {
     last_filter: u64,
     /// The number of each filter that a consumer has.
     filters: GenericSublist<u64>,
@@ -31,11 +46,15 @@ pub(super) struct FilterIndex {
     laggards: BTreeMap<u64, u64>,
     /// How many filters were removed. An updated consumer may be back under another number.
     removals: u64,
+    /// By filter with a wildcard.
+    matches: BTreeMap<u64, Matches>,
+    /// The sequences whose subjects it has seen, without a gap.
+    seen: Range<u64>,
 }
 
 /// A walk through the consumers of a subject. Their filters take turns, with growing steps.
 #[derive(Debug)]
-pub(super) struct Search {
+pub struct Search {
     walks: VecDeque<Walk>,
     /// [`Takers::removals`] when it began.
     removals: u64,
@@ -62,6 +81,10 @@ impl FilterIndex {
             self.last_filter += 1;
             // Validation has refused invalid subjects.
             let _ = self.filters.insert(subject, self.last_filter);
+            if has_wildcard(subject) && subject != b">" {
+                let matches = Matches { since: self.seen.end, ..Matches::default() };
+                self.matches.insert(self.last_filter, matches);
+            }
             self.last_filter
         });
         self.all.insert(FilterEntry { filter, id });
@@ -74,6 +97,7 @@ impl FilterIndex {
         self.removals += 1;
         if self.among(filter, 0..u64::MAX).next().is_none() {
             self.laggards.remove(&filter);
+            self.matches.remove(&filter);
             let _ = self.filters.remove(subject, &filter);
         }
     }
@@ -82,6 +106,46 @@ impl FilterIndex {
         self.all
             .range(FilterEntry { filter, id: ids.start }..FilterEntry { filter, id: ids.end })
             .copied()
+    }
+
+    /// Notes the subject of the message with the next sequence.
+    #[inline]
+    pub fn see(&mut self, seq: u64, subject: &[u8]) {
+        if self.matches.len() <= FEW_PATTERNS {
+            return;
+        }
+        if self.seen.end != seq {
+            self.forget_matches();
+            self.seen.start = seq;
+        }
+        self.seen.end = seq + 1;
+        let Self { filters, matches, .. } = self;
+        filters.for_each_match(subject, |filter| {
+            let Some(Matches { since, seqs }) = matches.get_mut(filter) else { return };
+            if seqs.len() == MATCHES_MAX {
+                *since = seqs.pop_front().map_or(*since, |dropped| dropped + 1);
+            }
+            seqs.push_back(seq);
+        });
+    }
+
+    /// To be called if the sequences that it has seen may not be those of the store.
+    pub fn forget_matches(&mut self) {
+        if !std::mem::take(&mut self.seen).is_empty() {
+            self.matches.values_mut().for_each(|matches| *matches = Matches::default());
+        }
+    }
+
+    /// The messages among `seqs` that have matched a consumer's filter, if that is known.
+    pub fn matches(
+        &self,
+        filter: &[u8],
+        seqs: Range<u64>,
+    ) -> Option<impl Iterator<Item = u64> + use<'_>> {
+        let has_seen = self.seen.start <= seqs.start && self.seen.end == seqs.end;
+        let matches = self.matches.get(has_seen.then(|| self.filters.first_of(filter))??)?;
+        let listed = matches.seqs.iter().copied().filter(move |seq| *seq >= seqs.start);
+        (matches.since <= seqs.start).then_some(listed)
     }
 
     /// Whether any filter matches `subject`.
@@ -143,6 +207,25 @@ mod tests {
             all.extend(index.step(&mut search, subject));
         }
         all
+    }
+
+    #[test]
+    fn matches_are_told_only_where_all_are_known() {
+        let mut index = FilterIndex::default();
+        (0..20).for_each(|id| index.insert(format!("{id}.*").as_bytes(), id));
+        (5..=900).for_each(|seq| index.see(seq, format!("{}.x", seq % 21).as_bytes()));
+        index.insert(b"20.*", 20);
+        let told = |index: &FilterIndex, filter: &[u8], seqs| {
+            index.matches(filter, seqs).map(Vec::from_iter)
+        };
+        assert_eq!(told(&index, b"3.*", 850..901), Some(vec![864, 885]));
+        assert_eq!(told(&index, b"20.*", 901..901), Some(vec![]));
+        for (filter, seqs) in [(&b"3.*"[..], 5..901), (b"3.*", 850..902), (b"20.*", 850..901)] {
+            assert_eq!(told(&index, filter, seqs), None);
+        }
+        index.see(903, b"3.x");
+        assert_eq!(told(&index, b"3.*", 902..904), None);
+        assert_eq!(told(&index, b"3.*", 903..904), Some(vec![903]));
     }
 
     #[test]

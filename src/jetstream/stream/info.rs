@@ -89,6 +89,7 @@ impl Stream {
         let everywhere = self.replica().and_then(|replica| replica.consumer_count());
         state.consumer_count = everywhere.unwrap_or_else(|| self.num_client_consumers() as u64);
         let mut config = StreamConfig::clone(&self.config());
+        metadata::forget_predecessors(&mut config.metadata);
         if let Some(replica) = self.replica() {
             // Report the requested retention, even while a migration delays the change.
             config.retention = replica.assignment().config.retention;

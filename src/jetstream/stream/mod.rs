@@ -45,6 +45,7 @@ mod write_error;
 
 pub use account::JsAccount;
 pub use consumers::StreamConsumer;
+pub use filter_index::FilterIndex;
 pub use freeze::Frozen;
 pub use info::{StreamExtInfo, StreamInfo};
 pub use locked::Locked;
@@ -56,9 +57,8 @@ use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::group::Group;
-use crate::model::{StreamConfig, StreamState, Time, short_hash};
+use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::commit::CommitHandle;
-use crate::store::stream::StoredMessage;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use consumers::Attached;
 use ingest::{Inbox, IngestState, Syncer};
@@ -69,19 +69,6 @@ use sourcing::Sourcing;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-
-/// The header with a stream's identity, by which mirrors and sources detect that a stream was
-/// recreated under the same name.
-pub const STREAM_IDENTITY: &str = "Nats-Stream-Identity";
-
-/// The header beside [`STREAM_IDENTITY`] with the time of the message before a consumer's start. A
-/// stream that was restored has a new identity, but the same messages.
-pub(in crate::jetstream) const TIME_BEFORE: &str = "Nats-Time-Before-Start";
-
-/// The value of [`STREAM_IDENTITY`] for a stream with this creation time.
-pub fn identity(created: Time) -> String {
-    short_hash(&Time::from_unix_ns(created.unix_ns()).to_string())
-}
 
 /// A stream.
 #[derive(Debug)]
@@ -225,19 +212,6 @@ impl Stream {
             Some(account) => account.threads.spawn(work),
             None => self.ctx.tasks.spawn_blocking(work),
         }
-    }
-
-    /// The value of [`STREAM_IDENTITY`]. In a cluster it is the assignment's, since replicas that
-    /// upstream wrote may have other creation times in their files.
-    pub fn identity(&self) -> String {
-        identity(self.replica().map_or(self.created, |replica| replica.assignment().created))
-    }
-
-    /// The value of [`TIME_BEFORE`] for the message `seq`, if the stream has it.
-    pub(in crate::jetstream) fn time_of(&self, seq: u64) -> Option<String> {
-        let mut found = StoredMessage::default();
-        self.lock().store.get_mut().load(seq, &mut found).ok()?;
-        Some(found.time_ns.to_string())
     }
 
     /// Its configuration.

@@ -32,6 +32,8 @@ pub struct Readers {
     pub(super) by_filter: FilterIndex,
     asleep: SortedMap<u64, Arc<dyn Work>>,
     change: Change,
+    /// The store's epoch when the index has seen its messages.
+    epoch: u64,
     /// With `sync_interval: always`, the last durable sequence while later ones wait for their sync.
     /// A power cut could take those, and their readers would skip the messages that reuse them.
     durable_seq: Option<u64>,
@@ -129,6 +131,11 @@ impl Readers {
         self.asleep.insert(id, wake);
     }
 
+    /// The index of filters, unless the store has used sequences again since that saw them.
+    pub fn filter_index(&self, store: &dyn StreamStore) -> Option<&FilterIndex> {
+        (self.epoch == store.epoch()).then_some(&self.by_filter)
+    }
+
     /// The last sequence that consumers may deliver.
     pub fn durable_seq(&self) -> u64 {
         self.durable_seq.unwrap_or(u64::MAX)
@@ -160,6 +167,9 @@ impl Readers {
 
     /// Begins a change of the stream.
     pub(super) fn begin(&mut self, store: &dyn StreamStore, removals: &Removals) {
+        if std::mem::replace(&mut self.epoch, store.epoch()) != store.epoch() {
+            self.by_filter.forget_matches();
+        }
         let change = &mut self.change;
         (change.last_seq, change.removal, change.reported) = (store.last_seq(), removals.end(), 0);
         change.budget = self.asleep.len().saturating_sub(FEW_SLEEPERS) * LOOKUPS_PER_TURN;
@@ -168,6 +178,7 @@ impl Readers {
     /// Reports that a message of this subject takes the next sequence.
     pub(super) fn stored(&mut self, subject: &[u8]) {
         self.change.reported += 1;
+        self.by_filter.see(self.change.last_seq + self.change.reported, subject);
         self.wake_matching(subject);
     }
 
@@ -185,9 +196,11 @@ impl Readers {
     /// Ends a change, and wakes the consumers that it concerns.
     pub(super) fn end(&mut self, store: &dyn StreamStore, removals: &Removals, posts: &mut Posts) {
         let Change { last_seq, removal, reported, budget, .. } = self.change;
-        let is_known = budget > 0
-            && store.last_seq() == last_seq.wrapping_add(reported)
-            && (reported > 0 || removals.end() > removal);
+        let has_all = store.last_seq() == last_seq.wrapping_add(reported);
+        if !has_all {
+            self.by_filter.forget_matches();
+        }
+        let is_known = budget > 0 && has_all && (reported > 0 || removals.end() > removal);
         match is_known.then(|| removals.since(removal, gone(store))).flatten() {
             Some(removed) => removed.for_each(|(_, subject)| self.wake_matching(subject)),
             None => self.change.budget = 0,

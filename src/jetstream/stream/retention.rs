@@ -5,7 +5,6 @@
 //! removes it.
 
 use super::readers::{Readers, filters};
-use super::replica::backlogs::Backlog;
 use super::replica::{Purge, Replica};
 use super::{State, Stream, StreamConsumer};
 use crate::base::disk::DiskUse;
@@ -214,14 +213,13 @@ fn enforce_within(stream: &Arc<Stream>, mut budget: u64) {
     }
     stream.replica().inspect(|replica| replica.remove_remembered_backlog(stream));
     // Only a search without a budget is sure to reach the end.
-    let undecided =
-        stream.replica().filter(|_| budget == u64::MAX).and_then(|it| it.take_undecided());
+    let scan = stream.replica().filter(|_| budget == u64::MAX).and_then(|it| it.begin_due_scan());
     let has_lost_consumers =
         Policy::of(&stream.name).outlives_consumers && !stream.ctx.is_clustered();
     if stream.num_consumers() > 0 || has_lost_consumers {
         remove_unneeded(stream, b">", 1, &mut budget);
-    } else if let Some(from) = undecided {
-        remove_unneeded(stream, b">", from, &mut budget);
+    } else if let Some(scan) = &scan {
+        remove_unneeded(stream, b">", scan.from, &mut budget);
     }
 }
 
@@ -232,7 +230,7 @@ fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64, budget: &
         if *budget == 0
             && let Some(replica) = stream.replica()
         {
-            return replica.enforce_retention_soon();
+            return replica.decide_later_from(next);
         }
         let ((last, gone), units) = long_step::measure(|| {
             let messages = stream.lock().subjects_from(Filter::of(filter), next);
@@ -281,30 +279,24 @@ pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64
     if !drops_unwanted(stream) {
         return;
     }
-    // Before the table is found recent: later messages may be for a consumer that it lacks.
-    let seqs = from..stream.state().last_seq.saturating_add(1);
     let searches: Vec<&[u8]> = match filters(config).count() > SEARCHES_MAX {
         true => vec![b">"],
         false => filters(config).collect(),
     };
-    if !stream.leads() || defers_from(stream, 1) || awaits_consumers(stream) {
+    if !stream.leads() || awaits_consumers(stream) {
+        let Some(replica) = stream.replica() else { return };
+        replica.decide_later_from(1);
         // Without a size limit a surplus does no harm, so nothing is removed by a table that may be old.
-        let replica =
-            stream.replica().filter(|it| has_size_limit(stream) && !lacks_consumers(stream, it));
-        if let Some(replica) = replica
-            && let Some(backlog) = Backlog::find(stream, &searches, seqs)
-        {
-            replica.remember_backlog(backlog, stream.ctx.hub.env.clock().now());
+        if has_size_limit(stream) && !lacks_consumers(stream, &replica) {
+            replica.remember_backlog(
+                stream,
+                &searches,
+                from..stream.state().last_seq.saturating_add(1),
+            );
         }
     } else if stream.num_consumers() > 0 {
         let mut budget = FOREGROUND_UNITS;
         searches.iter().for_each(|filter| remove_unneeded(stream, filter, from, &mut budget));
-        if budget == 0
-            && stream.replica().is_some()
-            && let Some(backlog) = Backlog::find(stream, &searches, seqs)
-        {
-            backlog.remove_in_background(stream);
-        }
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());
         stream.propose(&Purge { stream: name, last_seq, ..Purge::default() }.encode());

@@ -50,6 +50,11 @@ impl Default for Transfers {
 }
 
 impl Transfers {
+    /// Whether no backup or restore runs.
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.lock().is_empty()
+    }
+
     /// The streams that are being restored.
     pub fn restoring(&self) -> Vec<Arc<StreamConfig>> {
         let config = |kind: &Arc<Kind>| match &**kind {

@@ -6,15 +6,20 @@ use crate::broker::Subscription;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::stream_config;
 use crate::model::StreamConfig;
-use crate::store::stream::Effects;
+use crate::store::stream::{Effects, NO_TIME};
 use std::sync::Arc;
 
 impl Stream {
-    /// Applies a validated update of the configuration. Blocks.
+    /// Applies a validated update of the configuration. A store that `has_log`, or is about to join its
+    /// group, keeps its limits until the log changes them. Blocks.
     ///
     /// # Errors
     /// If consumers exceed the new limits, or on an I/O error.
-    pub(crate) fn update(self: &Arc<Self>, new: StreamConfig) -> Result<(), ApiError> {
+    pub(crate) fn update(
+        self: &Arc<Self>,
+        new: StreamConfig,
+        has_log: bool,
+    ) -> Result<(), ApiError> {
         let replica = self.replica();
         let _role = replica.as_ref().map(|replica| replica.hold_role());
         let old = self.config();
@@ -30,7 +35,11 @@ impl Stream {
             let mut state = self.lock();
             let store = state.store.get_mut();
             let before = store.fast_state();
-            store.update_config(&new, self.ctx.now_ns()).map_err(errors::stream_update)?;
+            match has_log {
+                true => store.update_config(&store.limits().applied_to(&new), NO_TIME),
+                false => store.update_config(&new, self.ctx.now_ns()),
+            }
+            .map_err(errors::stream_update)?;
             state.set_config(new.clone());
             state.take_effects(&mut Effects::default());
             before
@@ -42,6 +51,9 @@ impl Stream {
         if self.leads() && !self.group().is_some_and(|group| group.is_draining()) {
             self.log_extensions(Some(&old));
             self.subscribe(&new.subjects);
+        }
+        if self.is_replicated() {
+            self.enforce_limits();
         }
         self.begin();
         if old.retention != new.retention {

@@ -102,6 +102,11 @@ fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     t.gauge("nats_stream_write_failed", "1 if a write error has stopped it here.", |s| {
         s.stream.write_error().is_some()
     });
+    t.gauge("nats_stream_damaged", "1 while this replica waits for its repair.", |s| {
+        s.stream.is_replicated().then(|| s.stream.is_damaged())
+    });
+    let help = "Comparisons in which this replica differed from its leader.";
+    t.counter("nats_stream_mismatches_total", help, |s| s.stream.mismatches());
     t.gauge("nats_stream_discards_new", "1 if it refuses messages at a limit.", |s| {
         s.config.discard == DiscardPolicy::New
     });

@@ -8,6 +8,7 @@ use crate::jetstream::common::subjects::META;
 use crate::jetstream::events::PeerInfo;
 use crate::jetstream::group::{Group, Status};
 use crate::jetstream::meta::Cluster;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub fn write(assets: &Assets, text: &mut Text) {
     let ctx = assets.jetstream.context();
@@ -17,6 +18,10 @@ pub fn write(assets: &Assets, text: &mut Text) {
     text.gauge("nats_raft_groups", "Raft groups that this server is a member of.", leaders.len());
     text.gauge("nats_raft_led_groups", "Those that it leads.", led_by(Some(cluster.node.id)));
     text.gauge("nats_raft_leaderless_groups", "Those whose leader it does not know.", led_by(None));
+    let help = "Groups that it has handed over for balance, or because of a cut link.";
+    text.counter("nats_raft_leader_moves_total", help, cluster.node.balance.moves.load(Relaxed));
+    let help = "Hand-overs whose publishers it has let go on before the next leader was ready.";
+    text.counter("nats_raft_hold_timeouts_total", help, cluster.node.holds_timed_out.load(Relaxed));
     let help = "Time from a leader's append of an entry to its commit.";
     let commits = [(Labels::default(), &ctx.latencies.commit)];
     text.histogram("nats_raft_commit_duration_seconds", help, &commits);

@@ -1,13 +1,12 @@
 //! Waits for the answers to requests, and repeats those that a failover has lost.
 
-use super::{Api, ApiError, Waiting, check, kind, timed_out};
+use super::{Api, ApiError, check, kind, timed_out};
 use crate::base::{Clock, Mono};
 use crate::broker::service;
 use crate::mqtt::hand_over::Leaders;
 use crate::mqtt::session::takeover::TAKEOVER_MAX;
 use std::borrow::Cow;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// How often a request without an answer looks for a new leader, and the pause before a repeat.
 pub(in crate::mqtt) const LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -52,19 +51,6 @@ fn is_repeatable(kind: &str) -> bool {
         kind,
         GET | DELETE | STORE | STORE_SESSION | STREAM_INFO | CREATE_CONSUMER | DELETE_CONSUMER
     )
-}
-
-/// Requests under way, which are forgotten with this.
-struct Open<'a> {
-    api: &'a Api,
-    numbers: Vec<u64>,
-}
-
-impl Drop for Open<'_> {
-    fn drop(&mut self) {
-        let mut waiting = self.api.waiting.lock();
-        self.numbers.iter().for_each(|number| drop(waiting.remove(number)));
-    }
 }
 
 impl Api {
@@ -179,30 +165,25 @@ impl Api {
         if watches {
             questions.iter().for_each(|question| leaders.note(self, &question.subject));
         }
-        let (mut open, mut receivers) = (Open { api: self, numbers: Vec::new() }, Vec::new());
+        let mut expected = Vec::with_capacity(questions.len());
         service::publish(&self.hub, &self.endpoint, |posts| {
             for Question { subject, headers, payload } in questions {
-                let ((reply, number), (sender, receiver)) =
-                    (self.reply(kind, about), oneshot::channel());
-                self.waiting.lock().insert(number, Waiting::Request(sender));
-                open.numbers.push(number);
-                receivers.push(receiver);
+                let (reply, number) = self.reply(kind, about);
+                expected.push(self.requester.expect(format!("{}{number}", self.secret)));
                 posts.post(&self.post(subject, &reply, headers, payload));
             }
         });
         let (end, mut is_replaced) = (clock.now().after(timeout), false);
         let mut answers = Vec::with_capacity(questions.len());
-        for (question, mut receiver) in questions.iter().zip(receivers) {
-            let mut answer = receiver.try_recv().ok();
+        for (question, mut replies) in questions.iter().zip(expected) {
+            let mut answer = replies.arrived().next();
             while answer.is_none() && !is_replaced && clock.now() < end {
                 let left = end.since(clock.now());
                 let wait = if watches { left.min(LOOK_INTERVAL) } else { left };
-                match clock.timeout(wait, &mut receiver).await {
-                    Some(came) => answer = Some(came.unwrap_or_default()),
-                    None => is_replaced = leaders.take_replaced(self).is_any(),
-                }
+                answer = replies.next(wait).await;
+                is_replaced = answer.is_none() && leaders.take_replaced(self).is_any();
             }
-            answers.push(answer.ok_or_else(|| match is_replaced {
+            answers.push(answer.map(|reply| reply.payload).ok_or_else(|| match is_replaced {
                 true => ApiError::no_leader(),
                 false => timed_out(timeout, kind, &String::from_utf8_lossy(&question.subject)),
             }));

@@ -17,13 +17,12 @@ pub(super) use stores::{Stored, Then};
 
 use super::hand_over::HandOvers;
 use super::names::{MESSAGES, is_name};
-use crate::base::json;
+use crate::base::json::{self, Decoder};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::base::text::{go_duration, parse_u64};
-use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, service};
+use crate::broker::{Account, Arrival, Endpoint, Hears, Hub, Post, Posts, Requester, service};
 use crate::wire::headers;
-use crate::wire::json::Decoder;
 use crate::wire::mqtt::domain;
 use crate::wire::mqtt::topic::RESERVED;
 use data_encoding::BASE64;
@@ -35,7 +34,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 /// More requests at once would only wait in JetStream's queue, which is bounded.
 const REQUESTS_MAX: usize = 256;
@@ -96,21 +95,16 @@ pub(super) struct Api {
     /// The random prefix of a reply subject's last token, so that clients cannot forge answers.
     secret: String,
     next: AtomicU64,
-    /// Pending requests, by the number that ends their reply subject.
-    waiting: Mutex<HashMap<u64, Waiting>>,
+    /// Expects the answer to each request by the last token of its reply subject.
+    requester: Arc<Requester>,
+    /// Clients' messages whose acks no task waits for, by the number that ends their reply subject.
+    storing: Mutex<HashMap<u64, Stored>>,
     permits: Semaphore,
     /// Those for writes, so that a CONNECT which has begun to write does not wait behind new ones.
     writes: Semaphore,
     /// Further permits, for requests that create a consumer.
     pub(super) creations: Semaphore,
     pub(super) hand_overs: HandOvers,
-}
-
-/// The recipient of an answer.
-#[derive(Debug)]
-enum Waiting {
-    Request(oneshot::Sender<Vec<u8>>),
-    Stored(Stored),
 }
 
 /// A stored message as the API describes it.
@@ -189,7 +183,8 @@ impl Api {
             timeout,
             secret: format!("{OURS}{}", hub.rng().letters(12)),
             next: AtomicU64::new(0),
-            waiting: Mutex::new(Rank::Leaf, HashMap::new()),
+            requester: Requester::new(hub, Hears::Account),
+            storing: Mutex::new(Rank::Leaf, HashMap::new()),
             permits: Semaphore::new(REQUESTS_MAX),
             writes: Semaphore::new(REQUESTS_MAX),
             creations: Semaphore::new(CREATIONS_MAX),
@@ -252,12 +247,6 @@ impl Api {
     /// The number that ends one of this server's reply subjects.
     fn number(&self, reply: &[u8]) -> Option<u64> {
         parse_u64(domain::split(reply).0.strip_prefix(self.secret.as_bytes())?)
-    }
-
-    /// Takes out the entry that waits for an answer to `reply`.
-    fn claim(&self, reply: &[u8]) -> Option<Waiting> {
-        let number = self.number(reply)?;
-        self.waiting.lock().remove(&number)
     }
 
     /// Publishes a message for the account, and does not wait for anything.

@@ -1,14 +1,14 @@
 //! The writes of a client's messages, whose answers its reader waits for.
 
 use super::asking::LOOK_INTERVAL;
-use super::{Api, ApiError, Waiting, kind, sequence, timed_out};
+use super::{Api, ApiError, kind, sequence, timed_out};
 use crate::base::long_step;
 use crate::broker::{Arrival, CloseReason, Posts};
 use crate::mqtt::delivery::receiver::{Kept, Receiver};
 use crate::mqtt::hand_over::Unanswered;
 use crate::mqtt::names::MESSAGES;
 use crate::mqtt::retained::Storing;
-use crate::wire::mqtt::{Ack, Reason, Version, kind as packet};
+use crate::wire::mqtt::{Ack, Reason, Version, domain, kind as packet};
 use std::sync::Arc;
 
 /// A client's message that awaits the stream's ack, and the step that follows.
@@ -68,7 +68,7 @@ impl Api {
         stored.client.expect_ack();
         let (reply, number) = self.reply(kind::STORE, "");
         posts.post(&self.post(subject, &reply, headers, payload));
-        self.waiting.lock().insert(number, Waiting::Stored(stored));
+        self.storing.lock().insert(number, stored);
     }
 
     /// Drops a client's pending stores.
@@ -76,12 +76,12 @@ impl Api {
         if client.is_settled() {
             return;
         }
-        let of_client = |waiting: &Waiting| {
+        let of_client = |stored: &Stored| {
             long_step::count(1);
-            matches!(waiting, Waiting::Stored(stored) if Arc::ptr_eq(&stored.client, client))
+            Arc::ptr_eq(&stored.client, client)
         };
         let forgotten: Vec<_> =
-            self.waiting.lock().extract_if(|_, waiting| of_client(waiting)).collect();
+            self.storing.lock().extract_if(|_, stored| of_client(stored)).collect();
         client.paid(forgotten.len() as u32, &[], &[]);
     }
 
@@ -93,12 +93,9 @@ impl Api {
     ) -> Vec<&'a Arrival<'b>> {
         let (mut settled, mut others) = (Settled::default(), Vec::new());
         for arrival in arrivals {
-            match self.claim(arrival.to) {
-                // The client may have left.
-                Some(Waiting::Request(sender)) => drop(sender.send(arrival.payload.to_vec())),
-                Some(Waiting::Stored(stored)) => {
-                    self.stored(stored, arrival.payload, &mut settled, posts)
-                }
+            match self.number(arrival.to).and_then(|number| self.storing.lock().remove(&number)) {
+                Some(stored) => self.stored(stored, arrival.payload, &mut settled, posts),
+                None if self.requester.deliver_once(domain::split(arrival.to).0, arrival) => {}
                 None => others.push(arrival),
             }
         }
@@ -194,7 +191,7 @@ impl Api {
                 return Err(timed_out(timeout, kind::STORE, MESSAGES.1));
             };
             let is_awaited = |reply: &[u8]| {
-                self.number(reply).is_some_and(|number| self.waiting.lock().contains_key(&number))
+                self.number(reply).is_some_and(|number| self.storing.lock().contains_key(&number))
             };
             self.send(copies.for_new_leaders(self, is_awaited));
         }

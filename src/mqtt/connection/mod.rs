@@ -43,6 +43,7 @@ use crate::base::net::Stream;
 use crate::base::small_map::SmallMap;
 use crate::base::tasks;
 use crate::broker::endpoint::flag;
+use crate::broker::holds::Holding;
 use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace};
 use crate::conn::client::handshake::{self, Opened, Stay};
 use crate::conn::client::{Client, Identified};
@@ -120,7 +121,7 @@ pub(super) struct Connection {
 }
 
 /// Why a turn ended.
-enum Turn {
+enum TurnEnd {
     /// Other tasks should run.
     Yield,
     /// A packet came that is handled outside of the batch.
@@ -139,6 +140,8 @@ enum Turn {
     Stall(Arc<Endpoint>),
     /// A rate limit does not let the next message pass.
     Pause,
+    /// The subject of the next message is held.
+    Held(Holding),
     /// The connection ends.
     End(Ended),
 }
@@ -249,31 +252,37 @@ impl Connection {
     async fn run(&mut self) -> Ended {
         let mut pace = Pace::new(self.inner.who.hub.env.clock());
         loop {
-            // One variable: a second `Turn` across the await would enlarge every idle connection.
+            // One variable: a second `TurnEnd` across the await would enlarge every idle connection.
             let mut turn = std::future::poll_fn(|cx| self.poll_turn(cx)).await;
-            if matches!(turn, Turn::Pause) {
+            if matches!(turn, TurnEnd::Pause) {
                 turn = Box::pin(self.turn_after_pause()).await;
             }
             let done = match turn {
-                Turn::Yield | Turn::Pause => {
+                TurnEnd::Yield | TurnEnd::Pause => {
                     tasks::yield_now().await;
                     Ok(())
                 }
-                Turn::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,
-                Turn::Settle | Turn::Streams(_) | Turn::Recall => Box::pin(self.wait(turn)).await,
-                Turn::Reloaded => {
+                TurnEnd::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,
+                TurnEnd::Settle | TurnEnd::Streams(_) | TurnEnd::Recall => {
+                    Box::pin(self.wait(turn)).await
+                }
+                TurnEnd::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
                     self.follow_identity()
                 }
-                Turn::Review => {
+                TurnEnd::Review => {
                     self.inner.review();
                     self.follow_identity()
                 }
-                Turn::Stall(target) => {
+                TurnEnd::Stall(target) => {
                     Box::pin(self.inner.wait_for(&target)).await;
                     Ok(())
                 }
-                Turn::End(ended) => Err(ended),
+                TurnEnd::Held(holding) => {
+                    Box::pin(holding.wait(&self.inner.who.hub)).await;
+                    Ok(())
+                }
+                TurnEnd::End(ended) => Err(ended),
             };
             if let Err(ended) = done {
                 if let Some(text) = &ended.text {
@@ -287,17 +296,17 @@ impl Connection {
     }
 
     /// Pauses, and takes a turn while the readers that share a limit with this one wait.
-    async fn turn_after_pause(&mut self) -> Turn {
+    async fn turn_after_pause(&mut self) -> TurnEnd {
         // The answers to earlier messages must not wait for the pause.
-        if let Err(ended) = self.wait(Turn::Settle).await {
-            return Turn::End(ended);
+        if let Err(ended) = self.wait(TurnEnd::Settle).await {
+            return TurnEnd::End(ended);
         }
-        let Some(throttle) = self.inner.who.client.throttle() else { return Turn::Yield };
+        let Some(throttle) = self.inner.who.client.throttle() else { return TurnEnd::Yield };
         let _place = self.inner.pause(&throttle).await;
         if let Some(reason) = self.client.endpoint.closing() {
-            return Turn::End(reason.into());
+            return TurnEnd::End(reason.into());
         }
-        poll_once(|cx| self.poll_turn(cx)).await.unwrap_or(Turn::Yield)
+        poll_once(|cx| self.poll_turn(cx)).await.unwrap_or(TurnEnd::Yield)
     }
 
     /// Follows what a new check of the client's credentials has decided.
@@ -317,13 +326,13 @@ impl Connection {
         Err(Ended { reason, ..close.into() })
     }
 
-    fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Turn> {
+    fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<TurnEnd> {
         self.client.endpoint.set_reader(cx.waker());
         if self.inner.is_outdated() {
-            return Poll::Ready(Turn::Reloaded);
+            return Poll::Ready(TurnEnd::Reloaded);
         }
         if self.client.endpoint.flags() & flag::REVIEW != 0 {
-            return Poll::Ready(Turn::Review);
+            return Poll::Ready(TurnEnd::Review);
         }
         std::task::ready!(self.inner.who.account.long_steps.poll_admit(cx));
         let hub = self.inner.who.hub.clone();
@@ -336,14 +345,14 @@ impl Connection {
                 && (self.resume || self.last_reads > 0)
                 && !self.client.is_overtaken();
             if let Some(reason) = closing.filter(|_| !drains) {
-                return Poll::Ready(Turn::End(reason.into()));
+                return Poll::Ready(TurnEnd::End(reason.into()));
             }
             // Held messages must not pile up: an alias makes a long subject of a few bytes.
             if (!self.resume || self.is_held()) && !drains && !self.is_settled() {
-                return Poll::Ready(Turn::Settle);
+                return Poll::Ready(TurnEnd::Settle);
             }
             if closing.is_none() && self.client.take_gap() {
-                return Poll::Ready(Turn::Recall);
+                return Poll::Ready(TurnEnd::Recall);
             }
             self.last_reads -= u8::from(drains && !self.resume);
             self.unanswered.take_if(|_| drains || self.client.is_settled());
@@ -365,7 +374,7 @@ impl Connection {
                 Some(turn) => return Poll::Ready(turn),
             }
         }
-        Poll::Ready(Turn::Yield)
+        Poll::Ready(TurnEnd::Yield)
     }
 
     /// Whether what is left for JetStream must wait, in [`Self::settle`]: for a new subscription or leader,
@@ -404,7 +413,7 @@ impl Connection {
         cx: &mut TaskContext<'_>,
         scratch: &mut [u8],
         batch: &mut Batch,
-    ) -> Poll<Option<Turn>> {
+    ) -> Poll<Option<TurnEnd>> {
         if self.client.endpoint.is_ahead() {
             return Poll::Pending;
         }
@@ -421,11 +430,11 @@ impl Connection {
             false => scratch.len(),
         };
         let n = match ready!(endpoint.out.poll_read(cx, &mut scratch[from..end])) {
-            Ok(0) => return Poll::Ready(Some(Turn::End(CloseReason::ClientClosed.into()))),
+            Ok(0) => return Poll::Ready(Some(TurnEnd::End(CloseReason::ClientClosed.into()))),
             Ok(n) => n,
             Err(e) => {
                 let reason = crate::conn::client::read_error(&e);
-                return Poll::Ready(Some(Turn::End(reason.into())));
+                return Poll::Ready(Some(TurnEnd::End(reason.into())));
             }
         };
         endpoint.out.flush_tls(endpoint);
@@ -443,7 +452,7 @@ impl Connection {
 
     /// Processes the packets in `input`. What follows a packet that ends the turn is not moved,
     /// since a read may consist of such packets.
-    fn process_kept(&mut self, batch: &mut Batch) -> Option<Turn> {
+    fn process_kept(&mut self, batch: &mut Batch) -> Option<TurnEnd> {
         let (input, at) = (std::mem::take(&mut self.input), std::mem::take(&mut self.at));
         let (used, turn) = self.process(&input[at..], batch);
         match self.resume {
@@ -454,20 +463,21 @@ impl Connection {
     }
 
     /// Processes the packets in `data` and delivers their messages. Also returns the bytes used.
-    fn process(&mut self, data: &[u8], batch: &mut Batch) -> (usize, Option<Turn>) {
+    fn process(&mut self, data: &[u8], batch: &mut Batch) -> (usize, Option<TurnEnd>) {
         let now = self.inner.who.hub.env.clock().now();
-        batch.watch_congestion(&self.inner.who.hub);
+        let holding = batch.begin_read(&self.inner.who.hub);
         let (mut used, mut outlet, mut acks) = (0, Outlet::new(batch, now), Vec::new());
-        let mut done = self.packets(data, &mut used, &mut outlet, &mut acks);
+        let mut done = self.packets(data, &mut used, &mut outlet, &mut acks, holding);
         outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
+        outlet.batch.end_read();
         if !acks.is_empty() {
             done = self.client.confirmed(&acks, &mut self.posts).map_err(Ended::from).and(done);
         }
-        let behind = batch.take_behind().map(Turn::Stall);
-        let turn = done.unwrap_or_else(|ended| Some(Turn::End(ended)));
+        let behind = batch.take_behind().map(TurnEnd::Stall);
+        let turn = done.unwrap_or_else(|ended| Some(TurnEnd::End(ended)));
         self.resume = turn.is_some() && used < data.len();
         match turn {
-            None | Some(Turn::Yield | Turn::Pause) => (used, behind.or(turn)),
+            None | Some(TurnEnd::Yield | TurnEnd::Pause) => (used, behind.or(turn)),
             turn => (used, turn),
         }
     }
@@ -480,14 +490,15 @@ impl Connection {
         used: &mut usize,
         outlet: &mut Outlet<'_>,
         acks: &mut Vec<Ack>,
-    ) -> Result<Option<Turn>, Ended> {
+        holding: Option<Holding>,
+    ) -> Result<Option<TurnEnd>, Ended> {
         self.need = 0;
         let (mut until_look, mut is_first_to_ack) = (PACKETS_PER_LOOK, true);
         let (throttle, mut last_topic) = (self.inner.who.client.throttle(), &b""[..]);
         while let Some(first) = data.get(*used) {
             if until_look == 0 {
                 if self.inner.who.hub.env.clock().now() >= outlet.now.after(TURN_TIME) {
-                    return Ok(Some(Turn::Yield));
+                    return Ok(Some(TurnEnd::Yield));
                 }
                 until_look = PACKETS_PER_LOOK;
             }
@@ -509,7 +520,7 @@ impl Connection {
             self.check_size(len)?;
             let needs_ack = kind == kind::PUBREL || kind == kind::PUBLISH && flags >> 1 & 3 == 1;
             if needs_ack && std::mem::take(&mut is_first_to_ack) && self.lacks_streams() {
-                return Ok(Some(Turn::Streams(None)));
+                return Ok(Some(TurnEnd::Streams(None)));
             }
             match kind {
                 kind::PUBLISH => {
@@ -521,19 +532,27 @@ impl Connection {
                             .is_some_and(|all| all.releases(packet.identifier))
                     {
                         // The stream would take it for a copy of the message that is being released.
-                        return Ok(Some(Turn::Settle));
+                        return Ok(Some(TurnEnd::Settle));
                     }
                     if packet.qos > 0
                         && std::mem::replace(&mut last_topic, packet.topic) != packet.topic
                         && let Some(subject) = self.unasked_subject(packet.topic)
                     {
-                        return Ok(Some(Turn::Streams(Some(subject))));
+                        return Ok(Some(TurnEnd::Streams(Some(subject))));
+                    }
+                    // Only a later step resolves an alias, so its message waits for any hold.
+                    if let Some(holding) = holding
+                        && (packet.topic.is_empty()
+                            || crate::wire::mqtt::topic::to_subject(packet.topic)
+                                .is_ok_and(|to| holding.concerns(&self.inner.who.account, &to)))
+                    {
+                        return Ok(Some(TurnEnd::Held(holding)));
                     }
                     // Properties count, since they become headers.
                     if let Some(throttle) = &throttle
                         && !throttle.admits(body.len() - packet.topic.len(), outlet.now)
                     {
-                        return Ok(Some(Turn::Pause));
+                        return Ok(Some(TurnEnd::Pause));
                     }
                     self.published(outlet, &packet)?;
                 }
@@ -545,20 +564,20 @@ impl Connection {
                 kind::PUBREL if self.release(outlet, Ack::read(kind, body)?.identifier)? => {}
                 kind => {
                     *used += len;
-                    return Ok(Some(Turn::Packet(kind, body.to_vec())));
+                    return Ok(Some(TurnEnd::Packet(kind, body.to_vec())));
                 }
             }
             *used += len;
             if self.refusal.is_some()
                 || self.unconfirmed.as_ref().is_some_and(|all| all.goes_singly())
             {
-                return Ok(Some(Turn::Settle));
+                return Ok(Some(TurnEnd::Settle));
             }
             if outlet.batch.is_full() || outlet.messages.len() >= INPUT_PER_FLUSH {
                 outlet.batch.flush(&self.inner.who.publisher(outlet.now), &outlet.messages);
                 outlet.messages.clear();
                 if outlet.batch.is_held_up() {
-                    return Ok(Some(Turn::Yield));
+                    return Ok(Some(TurnEnd::Yield));
                 }
                 until_look = 0;
             }
@@ -636,12 +655,14 @@ impl Connection {
     }
 
     /// Takes a turn that waits for JetStream. No PINGREQ is read meanwhile, so none is missed.
-    async fn wait(&mut self, turn: Turn) -> Result<(), Ended> {
+    async fn wait(&mut self, turn: TurnEnd) -> Result<(), Ended> {
         self.inner.who.client.set_handling(true);
         let allowance = self.allowance();
         let done = match turn {
-            Turn::Streams(subject) => allowance.admit(Box::pin(self.await_streams(subject))).await,
-            Turn::Recall => allowance.admit(Box::pin(self.recall_lost())).await,
+            TurnEnd::Streams(subject) => {
+                allowance.admit(Box::pin(self.await_streams(subject))).await
+            }
+            TurnEnd::Recall => allowance.admit(Box::pin(self.recall_lost())).await,
             _ => allowance.admit(pin!(self.settle())).await,
         };
         self.inner.who.client.set_handling(false);

@@ -10,11 +10,15 @@ use super::publish::{Cause, Message, Outlet};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
 use crate::base::sorted::SortedSet;
+use crate::broker::CloseReason;
 use crate::mqtt::all;
-use crate::mqtt::api::{ApiError, Get, Stored, Then, unless};
+use crate::mqtt::api::{self, ApiError, Get, Stored, Then, unless};
 use crate::mqtt::delivery::receiver::{Kept, Link};
 use crate::mqtt::extras::Extras;
-use crate::mqtt::names::{UNRELEASED, read_unreleased, unreleased};
+use crate::mqtt::names::{
+    UNRELEASED, mark_connection, marked_connection, read_unreleased, unreleased,
+};
+use crate::wire::mqtt::publish::DUP;
 use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Version, kind, topic};
 use hashbrown::HashMap;
 
@@ -32,6 +36,8 @@ pub(super) struct Unreleased {
     displaced: SortedSet<u16>,
     /// The stream is known to have none from earlier connections.
     are_all: bool,
+    /// The number of this connection in its copies. It must not change.
+    connection: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -58,6 +64,11 @@ impl Held {
         let Self { subject, payload, retain, extras } = self;
         Message { subject, qos: 2, retain: *retain, payload, extras }
     }
+
+    fn is_stored_as(&self, stored: &api::Message) -> bool {
+        let subject = read_unreleased(&stored.hdrs).map(|(_, subject)| subject);
+        subject == Some(&self.subject) && *stored.data == *self.payload
+    }
 }
 
 fn size(message: &Message<'_>) -> usize {
@@ -65,6 +76,11 @@ fn size(message: &Message<'_>) -> usize {
 }
 
 impl Unreleased {
+    fn new(link: &Link) -> Box<Self> {
+        let connection = link.session.connection_number(&link.sessions);
+        Box::new(Self { connection, ..Self::default() })
+    }
+
     /// Whether PUBRELs wait for their PUBCOMP.
     pub(super) fn is_releasing(&self) -> bool {
         !self.released.is_empty()
@@ -130,8 +146,9 @@ impl Connection {
             self.deny(message.subject, 2, identifier);
             return Ok(());
         }
-        let Some(Link { sessions, session }) = &self.link else { return Ok(()) };
-        let all = self.unreleased.get_or_insert_default();
+        let Some(link @ Link { sessions, session }) = &self.link else { return Ok(()) };
+        let all = self.unreleased.get_or_insert_with(|| Unreleased::new(link));
+        mark_connection(&mut headers, all.connection);
         if !all.by_identifier.contains_key(&identifier) {
             let open = all.by_identifier.len() - all.released.len();
             if self.version == Version::V5 && open >= MQTT_RECEIVE_MAX.into() {
@@ -175,11 +192,29 @@ impl Connection {
         };
         let (api, displaced) = (&sessions.api, std::mem::take(&mut all.displaced));
         // All go first: after a failure, the client repeats its messages with the DUP flag.
-        for identifier in &displaced {
-            api.purge(UNRELEASED.0, &session.unreleased_subject(identifier), 0).await?;
-        }
+        let mut replaced = Vec::new();
         for identifier in displaced {
             let subject = session.unreleased_subject(identifier);
+            let last = Get { last_by_subj: &subject, ..Get::default() };
+            if let Some(found) = unless(api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE)? {
+                let writers = marked_connection(&found.hdrs).zip(all.connection);
+                // The client may have moved unnoticed, and released that message by its sequence.
+                if writers.is_some_and(|(writer, own)| writer > own) {
+                    return Err(CloseReason::DuplicateClientId.into());
+                }
+                // So it may have this connection's own, which was sent to two leaders.
+                if writers.is_some_and(|(writer, own)| writer == own)
+                    && let Some(entry) = all.by_identifier.get_mut(&identifier)
+                    && entry.copy.as_ref().is_some_and(|copy| copy.is_stored_as(&found))
+                {
+                    entry.seq = found.seq;
+                    continue;
+                }
+                api.delete(UNRELEASED.0, found.seq).await?;
+            }
+            replaced.push((identifier, subject));
+        }
+        for (identifier, subject) in replaced {
             let Some(Entry { seq, copy: Some(copy), .. }) = all.by_identifier.get_mut(&identifier)
             else {
                 // Without a PUBREC, the client sends the message again.
@@ -187,6 +222,7 @@ impl Connection {
             };
             let mut headers = unreleased(2 << 1 | u8::from(copy.retain), &copy.subject);
             copy.extras.write(&mut headers);
+            mark_connection(&mut headers, all.connection);
             *seq = api.put(&subject, &headers, &copy.payload).await?;
             all.are_all = false;
         }
@@ -215,12 +251,18 @@ impl Connection {
     /// Handles any other PUBREL, by the message in the stream.
     pub(super) async fn release_stored(&mut self, identifier: u16) -> Result<(), Ended> {
         self.trace_in("PUBREL", || format!("pi={identifier}"));
-        let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
+        let Some(link) = self.link.clone() else { return Ok(()) };
+        let Link { sessions, session } = &link;
         let answer = Ack::new(kind::PUBCOMP, identifier);
         let subject = session.unreleased_subject(identifier);
         let last = Get { last_by_subj: &subject, ..Get::default() };
-        let kept = unless(sessions.api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE)?;
-        self.unreleased.get_or_insert_default().forget(identifier);
+        let mut kept = unless(sessions.api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE)?;
+        self.unreleased.get_or_insert_with(|| Unreleased::new(&link)).forget(identifier);
+        let writer = kept.as_ref().and_then(|kept| marked_connection(&kept.hdrs));
+        let is_late = writer.is_some_and(|it| session.lock().repeats.is_late(identifier, it));
+        if let Some(late) = kept.take_if(|_| is_late) {
+            sessions.api.delete(UNRELEASED.0, late.seq).await?;
+        }
         let Some(kept) = kept else {
             // An earlier PUBREL has published the message.
             self.client.send_acks(&[answer.because(Reason::UNKNOWN_IDENTIFIER)]);
@@ -240,11 +282,10 @@ impl Connection {
         }
         let is_over = || self.client.endpoint.closing().is_some();
         sessions.user_streams.list(&sessions.api, is_over).await?;
-        let all = self.unreleased.get_or_insert_default();
-        all.by_identifier.insert(
-            identifier,
-            Entry { seq: kept.seq, copy: None, is_new: false, is_released: true },
-        );
+        let all = self.unreleased.get_or_insert_with(|| Unreleased::new(&link));
+        let is_new = writer == all.connection && flags & DUP == 0;
+        let entry = Entry { seq: kept.seq, copy: None, is_new, is_released: true };
+        all.by_identifier.insert(identifier, entry);
         all.released.push((identifier, kept.seq));
         let (retain, extras) = (flags & 1 != 0, &Extras::stored(&kept.hdrs));
         let message = Message { subject: &subject, qos: 2, retain, payload: &kept.data, extras };
@@ -262,6 +303,7 @@ impl Connection {
         if released.is_empty() {
             return Ok(());
         }
+        save_repeats(link, unreleased, &released).await?;
         released.iter().for_each(|(identifier, _)| unreleased.forget(*identifier));
         remove(link, unreleased, released.iter().map(|(_, seq)| *seq).collect()).await?;
         {
@@ -278,6 +320,23 @@ impl Connection {
         self.client.send_acks(&released.iter().map(answer).collect::<Vec<_>>());
         Ok(())
     }
+}
+
+/// Writes to the session's record which of these messages an earlier connection may have sent too.
+/// Until they are removed, their own copies keep a late one out of the stream.
+async fn save_repeats(link: &Link, all: &Unreleased, released: &[(u16, u64)]) -> Result<(), Ended> {
+    let Some(connection) = all.connection else { return Ok(()) };
+    let mut is_changed = false;
+    for (identifier, _) in released {
+        if all.by_identifier.get(identifier).is_some_and(|entry| !entry.is_new) {
+            link.session.lock().repeats.note(*identifier, connection);
+            is_changed = true;
+        }
+    }
+    if is_changed {
+        Box::pin(link.session.save(&link.sessions)).await?;
+    }
+    Ok(())
 }
 
 /// Removes messages from the stream: with one purge if they are the session's oldest.

@@ -23,9 +23,8 @@ pub(super) use subjects::Entry;
 
 use super::connection::publish::Message as Published;
 use super::extras::Extras;
+use crate::base::json::{self, Decoder};
 use crate::base::limits::MQTT_NAME_MAX;
-use crate::wire::json;
-use crate::wire::json::Decoder;
 use crate::wire::mqtt::Qos;
 use data_encoding::BASE64;
 use std::borrow::Cow;

@@ -139,7 +139,9 @@ impl Sessions {
         let now_ms = wall_ms(&self.api.hub);
         let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now_ms);
         let (is_over, will_is_due, claims) = {
-            let state = session.lock();
+            let mut state = session.lock();
+            // The clock was set back since, or another server's was ahead.
+            state.left_ms = state.left_ms.map(|left_ms| left_ms.min(now_ms));
             let (is_over, will_is_due) = (is_due(state.ends_ms()), is_due(state.will_due_ms()));
             // A session that ends with its connection was this server's a moment ago.
             (is_over, will_is_due, state.is_unsaved || will_is_due || is_over && state.expiry_s > 0)

@@ -3,6 +3,7 @@
 //! ```text
 //! subs.rs      its subscriptions
 //! record.rs    its stored form
+//! repeats.rs   its messages with QoS 2 of which a copy may come late
 //! table.rs     the sessions of an account
 //! takeover.rs  ends the connection that has one, for a new connection
 //! cache.rs     how many of them stay in memory without a client
@@ -14,6 +15,7 @@ mod cache;
 mod expiry;
 mod orphans;
 mod record;
+mod repeats;
 pub(super) mod subs;
 pub(super) mod table;
 pub(super) mod takeover;
@@ -29,15 +31,15 @@ use super::delivery::writer::Aliases;
 use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
 use super::shared::{self, Pulls};
 use super::will::StoredWill;
-use crate::base::json;
+use crate::base::json::{self, Decoder};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::base::small_map::SmallMap;
 use crate::model::short_hash;
-use crate::wire::json::Decoder;
 use crate::wire::mqtt::connect::is_token;
 pub(super) use record::Memberships;
 use record::Record;
+use repeats::Repeats;
 use serde::de::DeserializeOwned;
 use std::sync::{Arc, Weak};
 use subs::Subs;
@@ -89,6 +91,7 @@ pub(super) struct State {
     pub(super) outbox: Outbox,
     /// Above 0 if QoS 2 messages of the client may wait for their PUBREL.
     pub(super) unreleased: usize,
+    pub(super) repeats: Repeats,
     pub(super) live: Live,
 }
 
@@ -238,6 +241,13 @@ impl Session {
         }
     }
 
+    /// A number for the connection that has the session, above those of its earlier ones. `None` if no
+    /// write of one can come late (`repeats.rs`): it ends with its connection, or has only this server.
+    pub(super) fn connection_number(&self, sessions: &Sessions) -> Option<u64> {
+        let state = self.lock();
+        (state.expiry_s > 0 && !sessions.is_standalone).then_some(state.record)
+    }
+
     /// The subject under which the client's message with this identifier awaits its PUBREL.
     pub(super) fn unreleased_subject(&self, identifier: impl std::fmt::Display) -> String {
         match is_token(self.id.as_bytes()) {
@@ -253,7 +263,7 @@ impl Session {
         self.purge_unreleased(api).await;
         let (subs, consumers, releases, record) = {
             let state = &mut *self.lock();
-            state.outbox = Outbox::default();
+            (state.outbox, state.repeats) = (Outbox::default(), Repeats::default());
             let (subs, consumers) =
                 (std::mem::take(&mut state.subs), std::mem::take(&mut state.consumers));
             (subs, consumers, state.releases.take(), std::mem::take(&mut state.record))

@@ -1,18 +1,18 @@
 //! The stored form of a session.
 //!
-//! Upstream's servers read all but the field `v5`, and drop it when they take a session over.
+//! Upstream's servers read all but the fields `v5` and `repeats`, and drop those when they take a session over.
 //! Clients can write records, so reading one leaves out whatever no server would have written.
 
+use super::repeats::{REPEATS_MAX, Repeat, Repeats};
 use super::subs::{Filter, Terms};
 use super::{NEVER, State};
-use crate::base::json::is_zero;
+use crate::base::json::{self, Decoder, Raw, is_zero};
 use crate::base::limits::{MQTT_CONSUMERS_MAX, MQTT_SHARED_MAX};
 use crate::base::long_step;
 use crate::base::sorted::SortedMap;
 use crate::model::ConsumerConfig;
 use crate::mqtt::consumers::{self, Durable, Recorded};
 use crate::mqtt::will::StoredWill;
-use crate::wire::json::{self, Decoder, Raw};
 use crate::wire::mqtt::Qos;
 use crate::wire::mqtt::packet::LENGTH_MAX;
 use crate::wire::mqtt::topic::{self, Pattern};
@@ -47,6 +47,8 @@ pub(crate) struct Record {
     pubrel: Option<Box<ConsumerConfig>>,
     #[serde(skip_serializing_if = "is_zero")]
     v5: Option<V5>,
+    #[serde(skip_serializing_if = "is_zero", deserialize_with = "first::<_, _, REPEATS_MAX>")]
+    repeats: Vec<Repeat>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -201,6 +203,7 @@ impl Record {
             cons: consumers.map(|(sid, config)| (sid.clone(), config.clone())).collect(),
             pubrel: state.releases.as_ref().map(|config| Box::new(config.full())),
             v5: is_needed.then_some(v5),
+            repeats: state.repeats.0.clone(),
         }
     }
 
@@ -233,7 +236,7 @@ impl Record {
                 state.subs.insert(&filter, terms);
             }
         }
-        state.consumers = self.cons.into();
+        (state.consumers, state.repeats) = (self.cons.into(), Repeats(self.repeats));
         state.releases = self.pubrel.map(|like| Box::new(consumers::of_releases(hash, &like)));
         if !sent.is_empty() {
             let names: HashSet<Arc<str>> =

@@ -73,8 +73,8 @@ impl Core {
             }
             return;
         }
-        // The leader receives its own messages.
-        if self.is_leader() && header.leader == Some(self.id) {
+        // A leader receives its own messages, the last one after it has stepped down.
+        if (live || self.is_leader()) && header.leader == Some(self.id) {
             return;
         }
         if !live && !self.takes_catch_up(source, &header) {
@@ -186,6 +186,7 @@ impl Core {
         if self.leader != leader {
             self.set_leader(leader);
         }
+        self.in_touch_at = Some(now);
         if let Some(leader) = leader
             && self.members.has(leader)
         {

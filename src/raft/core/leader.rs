@@ -113,6 +113,12 @@ impl Core {
         Err(error)
     }
 
+    /// Lets every commit wait briefly for the next entry to announce it. For a group whose followers no
+    /// client asks.
+    pub fn delay_commit_notices(&mut self) {
+        self.delays_notices = true;
+    }
+
     /// Appends an entry that another server forwarded. Returns whether it did: the owner must have
     /// seen everything that earlier leaders committed, and the log must be able to hold the entry.
     pub fn forwarded(&mut self, now: Mono, data: &[u8]) -> bool {
@@ -361,7 +367,7 @@ impl Core {
         if self.members.size() == 1 || !self.is_leader() {
             return;
         }
-        if index == self.last().index {
+        if index == self.last().index && !self.delays_notices {
             // Announce the commit at once: a client that knows of it may query a follower next.
             self.send_heartbeat(now);
         } else if let Role::Leader(leading) = &mut self.role {

@@ -172,6 +172,8 @@ pub struct Core {
     role: Role,
     leader: Option<PeerId>,
     had_leader: bool,
+    /// When it last heard a leader, or as the leader a quorum. A leader only notes that as it steps down.
+    in_touch_at: Option<Mono>,
     /// When to campaign.
     election: Mono,
     /// Set until it hears a leader or an election begins.
@@ -221,6 +223,8 @@ pub struct Core {
     grown: Option<Mono>,
 
     commit: u64,
+    /// See [`Core::delay_commit_notices`].
+    delays_notices: bool,
     /// The last index that the owner was given.
     released: u64,
     /// The last index that the owner has processed. Its state includes those up to `applied`.
@@ -276,6 +280,7 @@ impl Core {
             role: Role::Follower(Following::default()),
             leader: None,
             had_leader: false,
+            in_touch_at: start.new.then_some(now),
             election: now,
             pre_vote: None,
             pre_voters: Vec::new(),
@@ -305,6 +310,7 @@ impl Core {
             removed: SortedMap::new(),
             grown: None,
             commit: base,
+            delays_notices: false,
             released: base,
             processed: 0,
             applied: 0,
@@ -452,6 +458,7 @@ impl Core {
     /// Becomes a follower of `leader`, which may be unknown.
     fn follow(&mut self, now: Mono, leader: Option<PeerId>) {
         if !matches!(self.role, Role::Follower(_)) {
+            self.in_touch_at = self.last_in_touch(now);
             self.role = Role::Follower(Following::default());
             self.reset_election(now, ELECTION_TIMEOUT);
         }

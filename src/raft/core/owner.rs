@@ -3,9 +3,14 @@
 use super::{Action, Core, ELECTION_TIMEOUT, HEARTBEAT, Role};
 use crate::base::Mono;
 use crate::raft::wire::PeerId;
+use smallvec::SmallVec;
 
 /// A follower that has not heard its leader for this long is not current.
 const CURRENT: std::time::Duration = HEARTBEAT.saturating_mul(2);
+
+/// A member that has heard no leader for this long may lack what others have committed. It outlasts the
+/// replacement of a leader that has died silently.
+const IN_TOUCH: std::time::Duration = HEARTBEAT.saturating_mul(3);
 
 /// A follower is healthy if its owner applies what is committed within this time.
 const APPLIES_WITHIN: std::time::Duration = HEARTBEAT;
@@ -127,11 +132,28 @@ impl Core {
         self.is_log_current(now) && (self.is_leader() || self.applied >= self.commit)
     }
 
-    /// As [`Core::is_current`], but the owner may still be working on what was just committed.
-    /// Under load it nearly always is.
+    /// Whether it is current and in touch. The owner may still be working on what was just committed:
+    /// under load it nearly always is.
     pub fn is_healthy(&self, now: Mono) -> bool {
         let is_recent = self.backlog.1.is_some_and(|at| now.since(at) < APPLIES_WITHIN);
-        self.is_current(now) || (self.is_log_current(now) && is_recent)
+        self.is_in_touch(now) && (self.is_current(now) || self.is_log_current(now) && is_recent)
+    }
+
+    /// Whether it has lately heard a leader, or as the leader a quorum.
+    pub fn is_in_touch(&self, now: Mono) -> bool {
+        self.last_in_touch(now).is_some_and(|at| now.since(at) < IN_TOUCH)
+    }
+
+    pub(super) fn last_in_touch(&self, now: Mono) -> Option<Mono> {
+        if !self.is_leader() {
+            return self.in_touch_at;
+        }
+        let heard =
+            |peer: &PeerId| if *peer == self.id { Some(now) } else { self.last_heard(*peer) };
+        let mut heard: SmallVec<[_; 8]> = self.peers().iter().map(heard).collect();
+        heard.sort_unstable();
+        // A new member has yet to answer.
+        heard.into_iter().nth_back(self.quorum() - 1).flatten().max(self.grown)
     }
 
     /// When the log last agreed with that of a leader, if it still keeps up.

@@ -28,8 +28,7 @@ const RETRIES_MAX: u8 = 3;
 /// Why a member wants to campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// The connections to the leader's server have closed, also by its own restart. It only campaigns
-    /// if it is likely to win.
+    /// The leader's server is gone, or this one has restarted. It only campaigns if it is likely to win.
     Disconnect,
     /// Its election timer has expired.
     Timeout,
@@ -57,7 +56,7 @@ impl Core {
         self.pre_voters = peers;
     }
 
-    /// Notes that the connections to a peer's server have closed.
+    /// Notes that a peer's server is gone.
     pub fn disconnected(&mut self, now: Mono, peer: PeerId) {
         let answers = |other: &&PeerId| **other != peer && self.is_pre_voter(**other);
         let has_quorum = self.peers().iter().filter(answers).count() >= self.quorum();

@@ -20,10 +20,12 @@
 //!
 //! [`SharedLog`] holds the same inside one log for all groups, and [`Layout`] converts between the two.
 
+mod error;
 mod files;
 mod shared;
 mod snapshots;
 
+pub use error::LogError;
 pub use shared::{Layout, Note, SharedLog};
 pub use snapshots::{Writer as SnapshotWriter, decode as decode_snapshot};
 
@@ -32,14 +34,14 @@ use crate::base::fs::File;
 use crate::config::jetstream::StoreCipher;
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, StreamState};
 use crate::raft::core::{Position, Saved, Snapshot, Terms};
-use crate::raft::wire::{AppendEntry, DecodeError, EntryKind, PeerId, PeerState};
+use crate::raft::wire::{AppendEntry, EntryKind, PeerId, PeerState};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
 use crate::store::file::hash::KeyedHash;
 use crate::store::file::layout;
-use crate::store::file::recover::{RecoverError, Remedy};
+use crate::store::file::recover::Remedy;
 use crate::store::file::repair::Fix;
-use crate::store::file::store::{self, FileStore, OpenError, SyncBatch};
+use crate::store::file::store::{self, FileStore, SyncBatch};
 use crate::store::memory::MemoryStore;
 use crate::store::stream::{NewMessage, StoreError, StoredMessage, StreamStore};
 use bytes::Bytes;
@@ -50,58 +52,6 @@ use std::sync::Arc;
 
 /// A busy log is trimmed by whole blocks, so they are smaller than those of a stream.
 pub const BLOCK_LEN: u64 = 2 << 20;
-
-/// Why a log cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum LogError {
-    /// The replica has stopped because of a bug.
-    #[error("an invariant of the replica was violated, restart the server")]
-    Invariant,
-    /// The entries cannot be opened.
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    /// An entry cannot be read or written.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// Another file cannot be read or written.
-    #[error(transparent)]
-    File(#[from] FileError),
-    /// A stored record is not a valid entry.
-    #[error(transparent)]
-    Entry(#[from] DecodeError),
-    /// A committed entry or a snapshot is intact, but this server does not understand it.
-    #[error("a committed entry or snapshot is unreadable; a newer server may have written it")]
-    Unreadable,
-    /// The fence is there, but no segment of the shared log.
-    #[error("{}: the Raft logs are missing; restore this folder, or start the server with an empty store directory so that its cluster fills it", .0.display())]
-    NoSharedLog(PathBuf),
-    /// No file or entry lists the members.
-    #[error("no peerstate")]
-    NoPeers,
-}
-
-impl LogError {
-    /// Whether the files are at fault, rather than the system or the configured key.
-    pub fn is_damage(&self) -> bool {
-        match self {
-            Self::Open(OpenError::Recover(RecoverError::File(e))) => e.is_not_found(),
-            Self::Open(OpenError::Build(_) | OpenError::Convert(_)) | Self::File(_) => false,
-            Self::Open(OpenError::Store(StoreError::Io(e))) | Self::Store(StoreError::Io(e)) => {
-                matches!(e.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData)
-            }
-            _ => true,
-        }
-    }
-
-    /// The operating system's error, if that is the cause.
-    pub fn io(&self) -> Option<&std::io::Error> {
-        match self {
-            Self::Store(StoreError::Io(error))
-            | Self::File(FileError::Io { source: error, .. }) => Some(error),
-            _ => None,
-        }
-    }
-}
 
 /// How to open a log.
 #[derive(Clone, Debug, Default)]
@@ -146,6 +96,9 @@ pub enum Finding {
     /// The log is shorter than at the last clean shutdown, when it ended at this index.
     #[error("the log ended at {0} when the server was stopped")]
     Shortened(u64),
+    /// A log that has had entries has no block. Even an empty one has its last index in a block.
+    #[error("the blocks of the log are missing")]
+    NoBlock,
     /// `trust.idx`, which detects lost entries, is itself damaged.
     #[error("{}: corrupt", .0.display())]
     Trust(PathBuf),
@@ -302,7 +255,9 @@ impl Log {
     /// Like [`Log::open`], but does not save the doubt.
     fn read(env: &Env, dir: &Path, options: &Options, now_ns: i64) -> Result<Opened, LogError> {
         let (fs, mut findings) = (env.fs(), Vec::new());
-        let mut log = Self::new(env, dir, Entries::open(env, dir, options, now_ns, &mut findings)?);
+        let entries = Entries::open(env, dir, options, now_ns, &mut findings);
+        let entries = entries.map_err(|e| e.blame_key_file(fs, dir, options.keys.as_deref()))?;
+        let mut log = Self::new(env, dir, entries);
         let Self { entries, hash, .. } = &mut log;
         let snapshot = snapshots::newest(fs, dir, hash, &mut findings)?;
         let base = snapshot.as_ref().map_or(Position::default(), |snapshot| Position {
@@ -313,6 +268,12 @@ impl Log {
         let trust = dir.join(files::TRUST);
         if before.is_none() && fs.metadata(&trust).is_ok() {
             findings.push(Finding::Trust(trust));
+        }
+        if matches!(entries, Entries::File(store) if store.blocks() == 0)
+            && base.index > 0
+            && before.as_ref().is_some_and(|before| before.running)
+        {
+            findings.push(Finding::NoBlock);
         }
         let first = entries.store().fast_state().first_seq;
         if entries.store().last_seq() > base.index && first > base.index + 1 {

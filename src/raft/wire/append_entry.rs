@@ -215,14 +215,19 @@ pub struct Batch {
 
 impl Default for Batch {
     fn default() -> Self {
-        // With room for the term at the end, which is all that a heartbeat adds.
-        let mut bytes = Vec::with_capacity(HEADER_LEN + 1);
-        bytes.resize(HEADER_LEN, 0);
-        Self { count: 0, has_control: false, bytes }
+        Self::with_capacity(HEADER_LEN)
     }
 }
 
 impl Batch {
+    /// An empty batch that can grow to a message of so many bytes without a copy.
+    pub fn with_capacity(bytes: usize) -> Self {
+        // With room for the term at the end, which is all that a heartbeat adds.
+        let mut bytes = Vec::with_capacity(bytes.max(HEADER_LEN) + 1);
+        bytes.resize(HEADER_LEN, 0);
+        Self { count: 0, has_control: false, bytes }
+    }
+
     /// A batch with one entry.
     pub fn of(kind: EntryKind, data: &[u8]) -> Self {
         let mut batch = Self::default();
@@ -236,17 +241,35 @@ impl Batch {
     #[must_use]
     pub fn push(&mut self, kind: EntryKind, parts: &[&[u8]]) -> bool {
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        if usize::from(self.count) == ENTRIES_MAX || len > DATA_LEN_MAX {
-            return false;
+        let write = |out: &mut Vec<u8>| {
+            out.reserve(len + 1);
+            parts.iter().for_each(|part| out.extend_from_slice(part));
+        };
+        len <= DATA_LEN_MAX && self.push_with(kind, write).is_some()
+    }
+
+    /// Like [`Batch::push`], for data that `write` appends in place. Returns their length.
+    #[inline]
+    pub fn push_with(
+        &mut self,
+        kind: EntryKind,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Option<usize> {
+        if usize::from(self.count) == ENTRIES_MAX {
+            return None;
         }
-        let encoded = u32::try_from(len + 1).expect("the length was checked");
-        self.bytes.reserve(size_of_val(&encoded) + len + 2);
-        self.bytes.extend_from_slice(&encoded.to_le_bytes());
-        self.bytes.push(kind.code());
-        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        let (start, head) = (self.bytes.len(), [0, 0, 0, 0, kind.code()]);
+        self.bytes.extend_from_slice(&head);
+        write(&mut self.bytes);
+        let len = self.bytes.len() - start - head.len();
+        if len > DATA_LEN_MAX {
+            self.bytes.truncate(start);
+            return None;
+        }
+        self.bytes[start..start + 4].copy_from_slice(&(len as u32 + 1).to_le_bytes());
         self.count += 1;
         self.has_control |= kind.code() != EntryKind::Normal.code();
-        true
+        Some(len)
     }
 
     /// Number of entries.

@@ -13,7 +13,8 @@
 //! instead of the last delivered one, also relative to the ack floor.
 //!
 //! The format has no place for a checksum, but all servers drop a redelivery entry whose count is 0.
-//! The files of this server end with two such entries: a mark, and a hash of all before them.
+//! The files of this server end with two such entries: a mark, and a hash of all before them. Two
+//! earlier ones, another mark and a sequence, hold [`ConsumerState::selected_seq`] unless that is 0.
 
 use crate::base::codec::{Cursor, put_uvarint, put_varint};
 use crate::model::{ConsumerState, Pending, SequencePair};
@@ -24,6 +25,8 @@ const VERSION: u8 = 2;
 const SECOND_NS: i64 = 1_000_000_000;
 /// The entry before a checksum.
 const MARK: [u8; 9] = *b"\xe3\xe8\xe5\xe3\xeb\xf3\xf5m\0";
+/// The sequence of the entry before [`ConsumerState::selected_seq`].
+const SELECTED: u64 = u64::from_be_bytes(*b"selected");
 /// The entry with a checksum.
 type Sum = [u8; HASH_LEN + 2];
 
@@ -67,10 +70,15 @@ fn encode_before(state: &ConsumerState, now_ns: i64, more: u64) -> Vec<u8> {
             put_varint(&mut out, base - pending.timestamp / SECOND_NS);
         }
     }
-    put_uvarint(&mut out, state.redelivered.len() as u64 + more);
+    let selected = if state.selected_seq > 0 { &[SELECTED, state.selected_seq][..] } else { &[] };
+    put_uvarint(&mut out, (state.redelivered.len() + selected.len()) as u64 + more);
     for (seq, deliveries) in &state.redelivered {
         put_uvarint(&mut out, seq.wrapping_sub(floor.stream_seq));
         put_uvarint(&mut out, *deliveries);
+    }
+    for seq in selected {
+        put_uvarint(&mut out, *seq);
+        out.push(0);
     }
     out
 }
@@ -217,8 +225,12 @@ fn read_pending(version: u8, cursor: &mut Cursor<'_>, state: &mut ConsumerState)
 }
 
 fn read_redelivered(cursor: &mut Cursor<'_>, state: &mut ConsumerState) -> Option<()> {
+    let mut before = (0, 0);
     for _ in 0..count(cursor)? {
         let (seq, deliveries) = (cursor.uvarint()?, cursor.uvarint()?);
+        if std::mem::replace(&mut before, (seq, deliveries)) == (SELECTED, 0) {
+            state.selected_seq = seq;
+        }
         // A message that reached `max_deliver` may be at the ack floor, or below it.
         let seq = seq.wrapping_add(state.ack_floor.stream_seq);
         if seq > 0 && deliveries > 0 {
@@ -267,6 +279,7 @@ mod tests {
     fn a_file_is_whole() {
         let pending = Pending { sequence: 7, timestamp: 9 * SECOND_NS };
         let state = ConsumerState {
+            selected_seq: 0,
             delivered: SequencePair { consumer_seq: 300, stream_seq: 400 },
             ack_floor: SequencePair { consumer_seq: 2, stream_seq: 3 },
             pending: [(5, pending), (9, pending)].into(),
@@ -328,7 +341,13 @@ mod tests {
             |(delivered, ack_floor, pending, mut redelivered)| {
                 // Decoding drops an entry at the ack floor.
                 redelivered.remove(&ack_floor.stream_seq);
-                ConsumerState { delivered, ack_floor, pending, redelivered }
+                ConsumerState {
+                    selected_seq: delivered.stream_seq % 2 * 1000,
+                    delivered,
+                    ack_floor,
+                    pending,
+                    redelivered,
+                }
             },
         )
     }

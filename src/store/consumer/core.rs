@@ -46,9 +46,14 @@ impl ConsumerCore {
         &self.state
     }
 
-    /// Whether the consumer has delivered or skipped anything.
+    /// Whether the consumer has delivered, skipped or selected anything.
     pub fn has_state(&self) -> bool {
-        self.state.delivered != SequencePair::default()
+        self.state.delivered != SequencePair::default() || self.state.selected_seq > 0
+    }
+
+    /// Sets [`ConsumerState::selected_seq`]. Returns whether that has changed.
+    pub fn set_selected(&mut self, seq: u64) -> bool {
+        std::mem::replace(&mut self.state.selected_seq, seq) != seq
     }
 
     /// Makes the consumer begin after stream sequence `seq`.

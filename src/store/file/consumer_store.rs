@@ -317,6 +317,8 @@ impl FileConsumerStore {
         validate(state)?;
         // An earlier process may not have synced the file.
         self.dirty |= self.durable || !self.has_file;
+        // The journal has no place for this.
+        self.dirty |= self.core.as_mut().is_some_and(|core| core.set_selected(state.selected_seq));
         self.append(&Changes::between(self.core()?.state(), state))
     }
 

@@ -6,6 +6,7 @@ use super::files::{self, FileError};
 use super::journal::{self, Journal, Replayed};
 use super::layout;
 use crate::base::fs::Fs;
+use crate::base::json;
 use crate::model::{ConsumerState, FileConsumerInfo};
 use crate::store::consumer::codec::{self, DecodeError};
 use crate::store::consumer::core::validate;
@@ -39,7 +40,7 @@ pub enum ConsumerError {
         /// The file.
         path: PathBuf,
         /// The reason.
-        source: serde_json::Error,
+        source: json::DecodeError,
     },
     /// The file is not a valid consumer state.
     #[error("{}: {source}", path.display())]

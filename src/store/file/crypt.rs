@@ -83,6 +83,11 @@ impl KeyRing {
         Self { cipher, ..self.clone() }
     }
 
+    /// The same keys for another owner.
+    pub fn with_owner(&self, owner: &str) -> Self {
+        Self { owner: owner.to_owned(), ..self.clone() }
+    }
+
     /// Opens the key file of an asset. The asset's name is `<stream>`, `<stream>:<block>` or
     /// `<stream>.<consumer>`.
     ///

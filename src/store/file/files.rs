@@ -5,6 +5,7 @@ use super::compress::{CompressError, Unpacked, decompress};
 use super::crypt::{AssetKey, CryptError, KeyRing};
 use super::hash::{HASH_LEN, KeyedHash};
 use super::layout;
+use super::lengths::LengthTable;
 use crate::base::fs::{File, Fs, OpenMode};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -133,6 +134,7 @@ pub struct BlockReader<'a> {
     keys: Option<&'a KeyRing>,
     raw: Vec<u8>,
     unpacked: Vec<u8>,
+    lengths: LengthTable,
 }
 
 /// The records of a block.
@@ -151,7 +153,20 @@ pub struct Block<'a> {
 impl<'a> BlockReader<'a> {
     /// Creates a reader for a stream's folder of blocks.
     pub fn new(fs: &'a dyn Fs, dir: &'a Path, stream: &'a str, keys: Option<&'a KeyRing>) -> Self {
-        Self { fs, dir, stream, keys, raw: Vec::new(), unpacked: Vec::new() }
+        Self {
+            fs,
+            dir,
+            stream,
+            keys,
+            raw: Vec::new(),
+            unpacked: Vec::new(),
+            lengths: LengthTable::new(),
+        }
+    }
+
+    /// Has records with wrong lengths fail their hash.
+    pub(super) fn checking(self, lengths: LengthTable) -> Self {
+        Self { lengths, ..self }
     }
 
     /// Reads a block.
@@ -173,7 +188,12 @@ impl<'a> BlockReader<'a> {
             Err(e) => return Err(e),
         }
         self.unpacked.clear();
-        Ok(match decompress(&self.raw, &mut self.unpacked) {
+        let unpacked = decompress(&self.raw, &mut self.unpacked);
+        if let Some(sums) = self.lengths.get(&index) {
+            let is_plain = matches!(unpacked, Unpacked::Plain);
+            sums.expose_damage(if is_plain { &mut self.raw } else { &mut self.unpacked });
+        }
+        Ok(match unpacked {
             Unpacked::Plain => Block { records: &self.raw, file_len, is_plain: true, error: None },
             Unpacked::Whole => {
                 Block { records: &self.unpacked, file_len, is_plain: false, error: None }

@@ -14,6 +14,7 @@ fn state(pending: u64, acked: u64) -> ConsumerState {
     let at = |seq| SequencePair { consumer_seq: seq, stream_seq: seq };
     let entry = |seq| (seq, Pending { sequence: seq, timestamp: 9 * SECOND_NS });
     ConsumerState {
+        selected_seq: 0,
         delivered: at(acked + pending),
         ack_floor: at(acked),
         pending: (acked + 1..=acked + pending).map(entry).collect(),

@@ -10,6 +10,7 @@
 //!     [compacted.idx]                           how far a replica's blocks may be compacted
 //!     [sources.db]                              how far the stream's sources were read
 //!     [ids.log]                                 ids of removed messages in the duplicate window
+//!     [lengths.db]                              checksums for the lengths in records
 //!     obs/<consumer>/meta.inf meta.sum [meta.key] o.dat [o.log]
 //!     msgs/<N>.blk.damaged [<N>.key.damaged]    damaged blocks; further ones end in .2 and so on
 //!     next.sum                                  a change of the configuration under way
@@ -66,6 +67,8 @@ pub const SCHEDULES: &str = "sched.db";
 pub const SOURCES: &str = "sources.db";
 /// The ids of a stream's removed messages; beside its `meta.inf`.
 pub(crate) const IDS: &str = "ids.log";
+/// See [`super::lengths`]; beside `meta.inf`.
+pub(crate) const LENGTHS: &str = "lengths.db";
 /// The state of a consumer.
 pub const CONSUMER_STATE: &str = "o.dat";
 /// Changes of a consumer's state that are not in [`CONSUMER_STATE`] yet.

@@ -10,6 +10,7 @@
 //! | [`state`] | the state of a block, and of a stream |
 //! | [`subjects`] | how many messages each subject has, and where the first and last are |
 //! | [`index`] | `index.db`, the last written state of a stream |
+//! | `lengths` | checksums for the lengths in records |
 //! | [`layout`] | the names of files |
 //! | `spelling` | names that a disk takes for the same |
 //! | [`files`] | reads and verifies the files of a stream and its consumers |
@@ -41,6 +42,7 @@ pub mod hash;
 pub mod index;
 mod journal;
 pub mod layout;
+mod lengths;
 pub mod record;
 pub mod recover;
 pub mod repair;

@@ -16,8 +16,8 @@
 //! an earlier one, is deleted. Tombstones and skipped sequences have neither subject nor payload.
 //!
 //! The hash does not cover the lengths. A wrong total length is noticed, because the hash is then
-//! read from the wrong place. A wrong subject length only moves the border between subject and
-//! payload, and cannot be noticed.
+//! read from the wrong place. A wrong length of the subject or the headers only moves a border,
+//! which takes [`super::lengths`] to notice.
 //!
 //! Go: server/filestore.go writeMsgRecordLocked, msgFromBufEx.
 

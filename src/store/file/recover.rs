@@ -19,11 +19,13 @@ use super::files::{self, BlockError, BlockReader, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
 use super::index::{Index, IndexError};
 use super::layout;
+use super::lengths::{self, LengthTable};
 use super::record::{Kind, Record, RecordError};
 use super::scan::Scan;
 use super::state::{BlockState, Gaps, Totals};
 use super::subjects::Subjects;
 use crate::base::fs::Fs;
+use crate::base::json::DecodeError;
 use crate::ds::expiries::Expiries;
 use crate::model::{FileStreamInfo, StreamConfig};
 use crate::store::message::Malformed;
@@ -33,6 +35,9 @@ use crate::wire::subject;
 use std::fmt;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
+
+/// As [`Options::now_ns`], stands for the time of the stream's last message.
+pub(super) const AT_LAST_MESSAGE: i64 = i64::MAX;
 
 /// How to read a directory.
 #[derive(Clone, Copy, Debug, Default)]
@@ -190,7 +195,7 @@ pub enum RecoverError {
         /// The file.
         path: PathBuf,
         /// The reason.
-        source: serde_json::Error,
+        source: DecodeError,
     },
     /// The stream has another name: the directory was renamed, or belongs to another stream.
     /// Nothing in it can be verified under this name.
@@ -238,7 +243,8 @@ pub fn stream_named(
     recovered.check_derived(fs, dir)?;
     let present = recovered.list_blocks(fs)?;
     let messages_dir = recovered.messages_dir.clone();
-    let mut reader = BlockReader::new(fs, &messages_dir, name, options.keys);
+    let mut reader =
+        BlockReader::new(fs, &messages_dir, name, options.keys).checking(recovered.lengths(fs)?);
     let index = recovered.read_index(fs, name, &present, &mut reader)?;
     match index {
         Some(index) if recovered.index == IndexUse::Sound && !options.verify => {
@@ -277,7 +283,8 @@ pub fn salvage(
     let mut recovered = Recovered::new(info, messages_dir(fs, dir)?, key);
     let present = recovered.list_blocks(fs)?;
     let messages_dir = recovered.messages_dir.clone();
-    let mut reader = BlockReader::new(fs, &messages_dir, name, keys);
+    let mut reader = BlockReader::new(fs, &messages_dir, name, keys)
+        .checking(recovered.lengths(fs).unwrap_or_default());
     let index = recovered.read_index(fs, name, &present, &mut reader).unwrap_or_default();
     let options = Options { keys, verify: true, now_ns: None };
     let mut closed = Vec::new();
@@ -342,6 +349,11 @@ impl Recovered {
         }
     }
 
+    fn lengths(&self, fs: &dyn Fs) -> Result<LengthTable, FileError> {
+        let dir = self.messages_dir.parent().unwrap_or(&self.messages_dir);
+        lengths::read(fs, dir, self.key.as_ref())
+    }
+
     /// The numbers of the existing blocks. Also records blocks that were set aside.
     fn list_blocks(&mut self, fs: &dyn Fs) -> Result<Vec<u32>, FileError> {
         let paths = list(fs, &self.messages_dir)?;
@@ -369,7 +381,8 @@ impl Recovered {
         mut visit: impl FnMut(&Record<'_>) -> ControlFlow<()>,
     ) -> Result<(), FileError> {
         let stream = &self.info.config.name;
-        let mut reader = BlockReader::new(fs, &self.messages_dir, stream, keys);
+        let mut reader =
+            BlockReader::new(fs, &self.messages_dir, stream, keys).checking(self.lengths(fs)?);
         for state in &self.blocks {
             if state.messages == 0 || state.last_seq < first || state.first_seq > last {
                 continue;

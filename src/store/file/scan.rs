@@ -141,12 +141,16 @@ impl Limits {
     /// Whether the limits may have removed this message, which is older than all previous ones.
     fn may_have_removed(&self, record: &Record<'_>) -> bool {
         let is_age_unknown =
-            self.now_ns.is_none() && (self.age_max_ns.is_some() || self.allows_ttl);
+            self.clock_ns().is_none() && (self.age_max_ns.is_some() || self.allows_ttl);
         is_age_unknown || self.is_full(record) || self.is_expired(record)
     }
 
     fn is_expired(&self, record: &Record<'_>) -> bool {
-        self.now_ns.is_some_and(|now| self.is_expired_at(record, now))
+        self.clock_ns().is_some_and(|now| self.is_expired_at(record, now))
+    }
+
+    fn clock_ns(&self) -> Option<i64> {
+        self.now_ns.filter(|now| *now != super::recover::AT_LAST_MESSAGE)
     }
 
     /// `Nats-TTL: never` also exempts a message from the stream's limit on age.

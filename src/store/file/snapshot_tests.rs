@@ -114,6 +114,7 @@ pub(in super::super) fn consumer(name: &str) -> Consumer {
     };
     let pending = Pending { sequence: 3, timestamp: 7 * SECOND_NS };
     let state = ConsumerState {
+        selected_seq: 0,
         delivered: SequencePair { consumer_seq: 4, stream_seq: 9 },
         ack_floor: SequencePair { consumer_seq: 2, stream_seq: 5 },
         pending: [(7, pending)].into(),
@@ -215,6 +216,7 @@ fn what_came_later_is_left_out() {
     let state = StreamState { last_seq: 55, messages: 55, ..state };
     let ahead = Consumer {
         state: ConsumerState {
+            selected_seq: 0,
             delivered: SequencePair { consumer_seq: 60, stream_seq: 60 },
             ack_floor: SequencePair { consumer_seq: 50, stream_seq: 50 },
             pending: [(51, Pending::default()), (58, Pending::default())].into(),

@@ -4,40 +4,34 @@ use super::MemoryStore;
 use super::messages::size_of;
 use crate::base::long_step;
 use crate::model::{DiscardPolicy, SimpleState};
+use crate::store::limits::{Limits, limit};
 use crate::store::message;
 use crate::store::stream::{Expired, Filter, NewMessage, StoreError};
 
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// A limit; `None` if it is not positive.
-fn limit(value: i64) -> Option<u64> {
-    u64::try_from(value).ok().filter(|limit| *limit > 0)
-}
-
 impl MemoryStore {
     /// Checks the limits that reject a message under `DiscardPolicy::New`.
-    pub(super) fn check(&self, new: &NewMessage<'_>) -> Result<(), StoreError> {
-        if self.config.discard != DiscardPolicy::New {
+    pub(super) fn check(&self, new: &NewMessage<'_>, limits: &Limits) -> Result<(), StoreError> {
+        if limits.discard != DiscardPolicy::New {
             return Ok(());
         }
         // A new message replaces an old one if its subject is full.
         let subject = self.subjects.get(new.subject);
         let full = |state: &&SimpleState| {
-            limit(self.config.max_msgs_per_subject).is_some_and(|max| state.messages >= max)
+            limit(limits.max_msgs_per_subject).is_some_and(|max| state.messages >= max)
         };
         let replaced = subject.filter(full).and_then(|state| self.messages.get(state.first_seq));
-        if replaced.is_some()
-            && self.config.discard_new_per_subject
-            && !message::is_rollup(new.headers)
+        if replaced.is_some() && limits.discard_new_per_subject && !message::is_rollup(new.headers)
         {
             return Err(StoreError::MaxMsgsPerSubject);
         }
-        let max_msgs = limit(self.config.max_msgs);
+        let max_msgs = limit(limits.max_msgs);
         if replaced.is_none() && max_msgs.is_some_and(|max| self.messages.len() >= max) {
             return Err(StoreError::MaxMsgs);
         }
         let size = size_of(new);
-        if limit(self.config.max_bytes).is_some_and(|max| self.bytes + size > max)
+        if limit(limits.max_bytes).is_some_and(|max| self.bytes + size > max)
             && replaced.is_none_or(|old| old.size() < size)
         {
             return Err(StoreError::MaxBytes);

@@ -5,6 +5,7 @@ use super::messages::size_of;
 use crate::ds::expiries::Expiries;
 use crate::model::{SimpleState, StorageType, StreamConfig, StreamState, Time};
 use crate::store::ids::{Ids, KnownId};
+use crate::store::limits::Limits;
 use crate::store::message;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
@@ -47,9 +48,13 @@ impl StreamStore for MemoryStore {
         self.last_seq
     }
 
-    fn admit(&mut self, message: &NewMessage<'_>) -> Result<(), StoreError> {
+    fn limits(&self) -> Limits {
+        Limits::of(&self.config)
+    }
+
+    fn admit(&mut self, message: &NewMessage<'_>, limits: &Limits) -> Result<(), StoreError> {
         self.open()?;
-        self.check(message)
+        self.check(message, limits)
     }
 
     fn store(&mut self, message: NewMessage<'_>, now_ns: i64) -> Result<u64, StoreError> {
@@ -66,7 +71,7 @@ impl StreamStore for MemoryStore {
     ) -> Result<(), StoreError> {
         self.open()?;
         if check {
-            self.check(&message)?;
+            self.check(&message, &self.limits())?;
         }
         let seq = self.next_seq(seq)?;
         self.append(message, seq, time_ns);

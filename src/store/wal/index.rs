@@ -72,8 +72,13 @@ impl Index {
                 log.entries.values().chain(log.values.values()).for_each(|at| free(*at));
                 self.logs.remove(&id);
             }
-            Kind::Begin | Kind::End | Kind::Mark => {}
+            Kind::Begin | Kind::End | Kind::Mark | Kind::Tail => {}
         }
+    }
+
+    /// Notes that a segment has dead bytes that no record accounts for.
+    pub fn note_dead(&mut self, segment: u32) {
+        self.usage.entry(segment).or_default().has_dead = true;
     }
 
     pub fn logs(&self) -> Vec<LogId> {

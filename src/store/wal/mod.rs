@@ -315,8 +315,10 @@ impl Wal {
 
     /// Syncs, and refuses all later changes. Reading goes on. Blocks.
     pub fn close(&self) -> Result<(), FileError> {
-        let _reclaiming = self.reclaiming.lock();
+        let mut waste = self.reclaiming.lock();
         self.sync()?;
+        // The next start would remove it, too.
+        _ = self.remove_spare(&mut waste);
         let mut writer = self.writer.lock();
         writer.flush()?;
         writer.fail(io::Error::new(ErrorKind::BrokenPipe, "the log is closed"));

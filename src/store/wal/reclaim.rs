@@ -3,6 +3,9 @@
 //! The oldest segments go first. A record that removes others lies behind them, so they never
 //! outlast it.
 //!
+//! A busy log keeps one retired file for its next segment. The old bytes in it leave the disk as soon as other dead
+//! ones.
+//!
 //! The log's budget is a quarter of the room that it and the volume's free space have together. Segments
 //! shrink with it, and so does what may be live.
 
@@ -12,6 +15,7 @@ use super::writer::Writer;
 use crate::base::Mono;
 use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::store::file::files::FileError;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,6 +38,16 @@ pub struct Waste {
     since: SortedMap<u32, Mono>,
     /// The last segment that holds erased data.
     erased: Option<u32>,
+    /// The retired file that the next segment may use, and when its bytes have to go.
+    spare: Option<(PathBuf, Mono)>,
+    /// The same time for the old bytes in the active segment's file.
+    reused_until: Option<Mono>,
+}
+
+impl Waste {
+    fn is_spare_overdue(&self, now: Mono) -> bool {
+        self.spare.as_ref().is_some_and(|(_, until)| *until <= now)
+    }
 }
 
 impl Wal {
@@ -65,6 +79,7 @@ impl Wal {
         let Some(mut waste) = self.reclaiming.lock_within(Duration::ZERO) else { return true };
         let Some(writer) = self.writer.lock_within(Duration::ZERO) else { return true };
         self.last_to_retire(&writer, &mut waste, now).is_some()
+            || waste.is_spare_overdue(now)
             || writer.end().offset >= self.segment_len()
             || writer.index.live() > self.live_max()
             || !writer.is_flushed()
@@ -77,30 +92,63 @@ impl Wal {
         writer.flush()?;
         let (last, end) = (self.last_to_retire(&writer, &mut waste, now), writer.end());
         drop(writer);
-        if end.offset >= self.segment_len() || last == Some(end.segment) {
-            self.roll(end.segment)?;
+        if waste.is_spare_overdue(now) {
+            self.remove_spare(&mut waste)?;
+        }
+        let is_full = end.offset >= self.segment_len();
+        if is_full || last == Some(end.segment) {
+            let spare = waste.spare.take_if(|_| is_full);
+            self.roll(end.segment, &mut waste, spare)?;
         }
         let Some(last) = last else { return Ok(()) };
         self.copy_forward(last)?;
         // The copies must be durable before a mark disowns the originals, and the mark before the
         // files go.
         self.sync()?;
-        let retired = self.retire(last)?;
+        let mut retired = self.retire(last)?;
+        // A reader may still have the segment.
+        let may_stay =
+            waste.spare.is_none() && waste.erased.is_none() && !self.env.space().is_tight();
+        let until = waste.since.get(&last).unwrap_or(&now).after(DEAD_FOR_MIN);
+        let spare = retired.pop_if(|(segment, len)| {
+            may_stay && now < until && *len >= self.segment_len() && Arc::strong_count(segment) == 1
+        });
         waste.since.retain(|number, _| *number > last);
         waste.erased.take_if(|number| *number <= last);
         self.sync()?;
+        if let Some((segment, _)) = spare {
+            waste.spare = Some((segment.path.clone(), until));
+        }
         retired
             .iter()
-            .try_for_each(|it| self.env.fs().remove_file(&it.path).map_err(|e| it.error(e)))
+            .try_for_each(|(it, _)| self.env.fs().remove_file(&it.path).map_err(|e| it.error(e)))
     }
 
-    fn roll(&self, previous: u32) -> Result<(), FileError> {
-        let (fs, dir) = (self.env.fs(), &self.options.dir);
-        let next = Segment::create(&self.env, dir, previous, self.options.keys.as_deref())?;
-        match next.0.publish(fs, dir) {
+    pub(super) fn remove_spare(&self, waste: &mut Waste) -> Result<(), FileError> {
+        let Some((path, _)) = waste.spare.take() else { return Ok(()) };
+        self.env.fs().remove_file(&path).map_err(FileError::io(&path))
+    }
+
+    fn roll(
+        &self,
+        previous: u32,
+        waste: &mut Waste,
+        spare: Option<(PathBuf, Mono)>,
+    ) -> Result<(), FileError> {
+        let (fs, dir, keys) = (self.env.fs(), &self.options.dir, self.options.keys.as_deref());
+        let (spare, until) = spare.unzip();
+        let next = Segment::create(&self.env, dir, previous, keys, spare.as_deref())?;
+        let (sealed, len) = match next.0.publish(fs, dir) {
             // Another try would make a second segment of this number.
             Err(FileError::Io { source, .. }) => Err(self.writer.lock().fail(source)),
             published => published.and_then(|()| self.writer.lock().roll(next)),
+        }?;
+        waste.reused_until = until;
+        // The old bytes that it has not overwritten.
+        if sealed.is_reused {
+            sealed.file.set_len(len).map_err(|e| sealed.error(e))
+        } else {
+            Ok(())
         }
     }
 
@@ -112,8 +160,13 @@ impl Wal {
         for number in numbers().filter(|number| index.usage(*number).has_dead) {
             waste.since.entry(number).or_insert(now);
         }
-        if self.erases.swap(false, Ordering::Relaxed) {
+        let erases = self.erases.swap(false, Ordering::Relaxed);
+        if erases {
             waste.erased = waste.since.keys().next_back().copied();
+        }
+        if erases || space.is_tight() {
+            let spare = waste.spare.iter_mut().map(|(_, until)| until);
+            spare.chain(&mut waste.reused_until).for_each(|until| *until = now);
         }
         let live = index.live();
         space.set_owed(live);
@@ -129,8 +182,9 @@ impl Wal {
             dead -= len - own;
             goes
         });
-        let due =
-            wasteful.last().map(|(number, _)| *number).max(overdue.map(|(number, _)| *number))?;
+        let reused = waste.reused_until.filter(|until| *until <= now).map(|_| end.segment);
+        let due = wasteful.last().map(|(number, _)| *number);
+        let due = due.max(overdue.map(|(number, _)| *number)).max(reused)?;
         let mut copied = 0;
         let fits = |number: &u32| {
             copied += index.usage(*number).live;
@@ -162,14 +216,14 @@ impl Wal {
         Ok(damaged)
     }
 
-    /// Appends a mark that disowns the segments up to `last`, and returns them.
-    pub(super) fn retire(&self, last: u32) -> Result<Vec<Arc<Segment>>, FileError> {
+    /// Appends a mark that disowns the segments up to `last`, and returns them with their lengths.
+    pub(super) fn retire(&self, last: u32) -> Result<Vec<(Arc<Segment>, u64)>, FileError> {
         let mut writer = self.writer.lock();
         let retired = writer.sealed.remove_if(&mut |number, _| *number <= last);
         retired.iter().for_each(|(number, _)| writer.index.retire(*number));
         writer.mark.first_segment = last + 1;
         writer.push_mark()?;
         writer.changed = writer.end();
-        Ok(retired.into_iter().map(|(_, (segment, _))| segment).collect())
+        Ok(retired.into_iter().map(|(_, segment)| segment).collect())
     }
 }

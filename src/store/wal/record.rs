@@ -19,6 +19,10 @@ const MAGIC: [u8; 2] = *b"WL";
 /// segments end.
 pub const RESUMES: u64 = 0;
 
+/// The numbers of the first [`Kind::Begin`]: of a new file, and of one with a [`Kind::Tail`].
+pub const FORMAT: u64 = 1;
+pub const FORMAT_REUSED: u64 = 2;
+
 /// What a record means, and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -39,6 +43,8 @@ pub enum Kind {
     Trim,
     /// Removes the log.
     Delete,
+    /// Stands for the end of a file that is used again, and whose old bytes follow. Each write replaces it.
+    Tail,
 }
 
 /// A place among all segments.
@@ -74,7 +80,7 @@ impl Operation {
 
     /// Whether it changes a log.
     pub fn has_log(&self) -> bool {
-        !matches!(self.kind, Kind::Begin | Kind::End | Kind::Mark)
+        !matches!(self.kind, Kind::Begin | Kind::End | Kind::Mark | Kind::Tail)
     }
 }
 
@@ -88,6 +94,12 @@ pub struct Header {
 }
 
 impl Header {
+    /// The [`Kind::Tail`] at this offset.
+    pub fn tail(hash: &KeyedHash, offset: u64) -> [u8; HEADER_LEN] {
+        let operation = Operation::general(Kind::Tail, 0);
+        Self { operation, is_encrypted: false, len: 0, checksum: 0 }.encode(hash, offset)
+    }
+
     pub fn encode(&self, hash: &KeyedHash, offset: u64) -> [u8; HEADER_LEN] {
         let Operation { kind, log, number } = self.operation;
         let mut out = [0; HEADER_LEN];
@@ -104,10 +116,10 @@ impl Header {
 
     /// `None` unless `bytes` begin with a header that was written at this offset.
     pub fn decode(bytes: &[u8], hash: &KeyedHash, offset: u64) -> Option<Self> {
-        use Kind::{Begin, Delete, End, Entry, Mark, Trim, Truncate, Value};
+        use Kind::{Begin, Delete, End, Entry, Mark, Tail, Trim, Truncate, Value};
         let (fields, sum) = bytes.get(..HEADER_LEN)?.split_last_chunk::<HASH_LEN>()?;
         let mut cursor = Cursor::new(fields.strip_prefix(&MAGIC)?);
-        let kinds = [Begin, End, Mark, Entry, Value, Truncate, Trim, Delete];
+        let kinds = [Begin, End, Mark, Entry, Value, Truncate, Trim, Delete, Tail];
         let kind = *kinds.get(usize::from(cursor.u8()?))?;
         let (is_encrypted, len, checksum) = (cursor.u8()? != 0, cursor.u32()?, cursor.u32()?);
         let operation = Operation { kind, log: LogId(cursor.u64()?), number: cursor.u64()? };

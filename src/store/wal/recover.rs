@@ -10,7 +10,7 @@
 //! concerns only its own record. For lost headers, the next mark tells whose they may have been.
 
 use super::index::{Index, Location};
-use super::record::{HEADER_LEN, Kind, Mark, Operation, Position, RESUMES};
+use super::record::{FORMAT_REUSED, HEADER_LEN, Kind, Mark, Operation, Position, RESUMES};
 use super::segment::{self, Reader, Segment, UNPUBLISHED};
 use super::witness::Witness;
 use super::writer::Writer;
@@ -54,6 +54,7 @@ impl Scan {
         let (mut reader, mut is_in_hole) = (Reader::sequential(segment), false);
         let mut at = Position { segment: segment.number, offset: 0 };
         self.last_segment = segment.number;
+        let (mut is_reused, mut sound_end) = (false, at);
         while at.offset + HEADER_LEN as u64 <= len {
             let Some(header) = reader.header(at.offset)? else {
                 if !std::mem::replace(&mut is_in_hole, true) {
@@ -71,13 +72,19 @@ impl Scan {
             // An empty body cannot be torn. It fails as the copy of a damaged one.
             if body.is_none() && header.len > 0 {
                 self.flaws.insert(at, Flaw::Body);
+            } else {
+                sound_end.offset = at.offset + record.size();
             }
             match header.operation.kind {
                 Kind::Begin if header.operation.number == RESUMES => {
                     let end = body.and_then(|body| Position::decode(&mut Cursor::new(body)));
                     end.into_iter().for_each(|end| self.skip(end, segment.number));
                 }
-                Kind::Begin => {}
+                Kind::Begin => is_reused = header.operation.number == FORMAT_REUSED,
+                Kind::Tail => {
+                    self.open_ends.push(at);
+                    return Ok(());
+                }
                 Kind::End => {
                     self.last_segment = segment.number.saturating_add(1);
                     return Ok(());
@@ -89,6 +96,12 @@ impl Scan {
                 _ => self.records.push((record, header.operation)),
             }
             at.offset += record.size();
+        }
+        if is_reused {
+            // The write that would have ended in a tail was interrupted, and old bytes follow.
+            at = sound_end;
+            self.flaws.retain(|flawed, _| *flawed < at);
+            self.records.retain(|(record, _)| record.position() < at);
         }
         if at.offset < len || len == 0 {
             self.flaws.insert(at, Flaw::Incomplete);
@@ -203,6 +216,8 @@ impl Wal {
         segments.iter_mut().try_for_each(|(segment, _)| segment.read_beginning(keys))?;
         let mut index = Index::default();
         scan.records.drain(..).for_each(|(at, operation)| index.apply(operation, at));
+        let reused = segments.iter().filter(|(segment, _)| segment.is_reused);
+        reused.for_each(|(segment, _)| index.note_dead(segment.number));
         let losses = scan.losses(index.logs(), is_rebooted);
         let flawed = scan.flaws.iter().filter(|(_, flaw)| **flaw != Flaw::Incomplete);
         let mut damaged: SortedSet<u32> = flawed.map(|(at, _)| at.segment).collect();
@@ -214,7 +229,7 @@ impl Wal {
         let kept_end = scan.open_ends.iter().min().zip(scan.marks.last());
         let kept_end =
             kept_end.filter(|_| is_short && damaged.is_empty() && segments.iter().all(has_key));
-        let new = Segment::create(env, &options.dir, scan.last_segment, keys)?;
+        let new = Segment::create(env, &options.dir, scan.last_segment, keys, None)?;
         let mut writer = Writer::new(index, new, &options);
         writer.sealed =
             segments.into_iter().map(|(it, len)| (it.number, (Arc::new(it), len))).collect();

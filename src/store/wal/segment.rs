@@ -1,7 +1,7 @@
 //! The files of the log, `<number>.<random digits>.wal`.
 
 use super::index::Location;
-use super::record::{HEADER_LEN, Header, Kind, Operation};
+use super::record::{FORMAT, FORMAT_REUSED, HEADER_LEN, Header, Kind, Operation};
 use crate::base::Env;
 use crate::base::fs::{File, Fs, OpenMode};
 use crate::store::file::crypt::{AssetKey, KeyRing};
@@ -10,8 +10,6 @@ use crate::store::file::hash::KeyedHash;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The format of the records.
-const FORMAT: u64 = 1;
 /// The name of a segment until it is published.
 pub const UNPUBLISHED: &str = "new.tmp";
 /// Sequential readers take this much at once.
@@ -26,6 +24,9 @@ pub struct Segment {
     pub hash: KeyedHash,
     /// Encrypts bodies by their offset. No offset is written twice, since each start begins a segment.
     pub key: Option<AssetKey>,
+    /// Whether it overwrites the file of a retired segment. That spares the system new pages and blocks. The old
+    /// records do not match the new hash.
+    pub is_reused: bool,
 }
 
 fn name(path: &Path) -> &str {
@@ -40,13 +41,14 @@ pub fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<(u32, PathBuf)>, FileError> {
 }
 
 impl Segment {
-    /// Creates the segment after `previous`, and returns its length, too. Recovery ignores it until
-    /// [`Segment::publish`].
+    /// Creates the segment after `previous`, in the `spare` file if there is one, and returns its length, too.
+    /// Recovery ignores it until [`Segment::publish`].
     pub fn create(
         env: &Env,
         dir: &Path,
         previous: u32,
         keys: Option<&KeyRing>,
+        spare: Option<&Path>,
     ) -> Result<(Self, u64), FileError> {
         let exhausted = || FileError::io(dir)(io::Error::other("no segment number is left"));
         let (number, mut salt) = (previous.checked_add(1).ok_or_else(exhausted)?, [0; 8]);
@@ -54,18 +56,32 @@ impl Segment {
         let name = format!("{number:010}.{}.wal", data_encoding::HEXLOWER.encode(&salt));
         let (key, body) = keys.map(|keys| keys.create(&name, &mut |buf| env.entropy(buf))).unzip();
         let (body, hash) = (body.unwrap_or_default(), KeyedHash::named(&name));
+        let is_reused = spare.is_some();
         let header = Header {
-            operation: Operation::general(Kind::Begin, FORMAT),
+            operation: Operation::general(
+                Kind::Begin,
+                if is_reused { FORMAT_REUSED } else { FORMAT },
+            ),
             is_encrypted: false,
             len: body.len() as u32,
             checksum: crc32c::crc32c(&body),
         };
         let (aside, begin) =
             (dir.join(UNPUBLISHED), [&header.encode(&hash, 0)[..], &body].concat());
-        env.fs().write(&aside, &begin, 0).map_err(FileError::io(&aside))?;
-        let mode = OpenMode { append: true, pinned: true, ..OpenMode::default() };
-        let file = env.fs().open(&aside, mode).map_err(FileError::io(&aside))?;
-        Ok((Self { number, path: dir.join(name), file, hash, key }, begin.len() as u64))
+        let (fs, len) = (env.fs(), begin.len() as u64);
+        let mode =
+            OpenMode { append: !is_reused, write: is_reused, pinned: true, ..OpenMode::default() };
+        let file = match spare {
+            None => fs.write(&aside, &begin, 0).and_then(|()| fs.open(&aside, mode)),
+            // Under its old name, the file must not turn up with other content.
+            Some(spare) => fs.rename(spare, &aside).and_then(|()| {
+                fs.sync_dir(dir)?;
+                let file = fs.open(&aside, mode)?;
+                file.write_at(&[&begin[..], &Header::tail(&hash, len)].concat(), 0).map(|()| file)
+            }),
+        };
+        let file = file.map_err(FileError::io(&aside))?;
+        Ok((Self { number, path: dir.join(name), file, hash, key, is_reused }, len))
     }
 
     /// Syncs a new segment, and gives it its name durably.
@@ -80,14 +96,22 @@ impl Segment {
     /// Opens a segment for reading. Encrypted bodies need [`Segment::read_beginning`].
     pub fn open(fs: &dyn Fs, number: u32, path: PathBuf) -> Result<Self, FileError> {
         let file = fs.open(&path, OpenMode::default()).map_err(FileError::io(&path))?;
-        Ok(Self { number, hash: KeyedHash::named(name(&path)), path, file, key: None })
+        Ok(Self {
+            number,
+            hash: KeyedHash::named(name(&path)),
+            path,
+            file,
+            key: None,
+            is_reused: false,
+        })
     }
 
     /// Checks the format and takes the key. If that record is damaged, so is every encrypted body.
     pub fn read_beginning(&mut self, keys: Option<&KeyRing>) -> Result<(), FileError> {
         let mut reader = Reader::exact(self);
         let Some(header) = reader.header(0)? else { return Ok(()) };
-        if header.operation != Operation::general(Kind::Begin, FORMAT) {
+        let is_reused = header.operation == Operation::general(Kind::Begin, FORMAT_REUSED);
+        if !is_reused && header.operation != Operation::general(Kind::Begin, FORMAT) {
             return Err(self.error(io::Error::other("a later release has written this file")));
         }
         if let Some(body) = reader.stored_body(0, &header)?.filter(|body| !body.is_empty()) {
@@ -96,6 +120,7 @@ impl Segment {
             self.key =
                 Some(key.map_err(|source| FileError::Crypt { path: self.path.clone(), source })?);
         }
+        self.is_reused = is_reused;
         Ok(())
     }
 

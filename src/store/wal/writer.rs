@@ -158,6 +158,15 @@ impl Writer {
     /// Writes the buffer, and then `rest`.
     fn write(&mut self, rest: &[u8]) -> Result<(), FileError> {
         let written = match rest {
+            _ if self.active.is_reused => {
+                let (len, end) = (self.buffer.len(), self.end().offset + rest.len() as u64);
+                self.buffer.extend_from_slice(rest);
+                self.buffer.extend_from_slice(&Header::tail(&self.active.hash, end));
+                let written = self.active.file.write_at(&self.buffer, self.written);
+                self.buffer.truncate(len);
+                self.buffer.shrink_to(4 * BUFFER_MAX);
+                written
+            }
             [] => self.active.file.append(&self.buffer),
             rest => self.active.file.append_vectored(&[&self.buffer, rest]),
         };
@@ -171,13 +180,14 @@ impl Writer {
         Ok(())
     }
 
-    /// Continues in a published segment of this length.
-    pub fn roll(&mut self, (next, len): (Segment, u64)) -> Result<(), FileError> {
+    /// Continues in a published segment of this length. Returns the last one, with its length.
+    pub fn roll(&mut self, (next, len): (Segment, u64)) -> Result<(Arc<Segment>, u64), FileError> {
         self.push(Operation::general(Kind::End, 0), Some(&[]))?;
         self.flush()?;
         let full = std::mem::replace(&mut self.active, Arc::new(next));
-        self.sealed.insert(full.number, (full, std::mem::replace(&mut self.written, len)));
-        Ok(())
+        let full = (full, std::mem::replace(&mut self.written, len));
+        self.sealed.insert(full.0.number, full.clone());
+        Ok(full)
     }
 
     /// The segment from which a live record can be read.

@@ -5,7 +5,8 @@ use super::packet::{length_size, write_length};
 use super::{Fields, Malformed, Place, Properties, Property, Qos, Version, kind};
 
 const RETAIN: u8 = 1;
-const DUP: u8 = 8;
+/// The flag of a packet that was sent before.
+pub const DUP: u8 = 8;
 
 /// A PUBLISH packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -159,8 +159,9 @@ async fn a_server_that_comes_later(cx: Cx) {
     formed(&servers).await;
     // The second server learns of the account by one that imports from it, and asks for its clients.
     let mut sys = system.user(json!({})).connect(&servers[1]).await;
-    sys.send("SUB $SYS._INBOX_.* 1\r\n").await;
-    sys.flush().await;
+    // Answers about the system account may still be on their way.
+    sys.send("SUB $SYS._INBOX_.* 1\r\nSUB ready 3\r\nPUB ready 0\r\n\r\n").await;
+    while sys.read_msg().await.subject != "ready" {}
     importer.user(json!({})).connect(&servers[1]).await;
     let told = format!("\"acc\":\"{}\",", account.key());
     loop {

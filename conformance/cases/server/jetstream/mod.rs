@@ -23,6 +23,7 @@ mod external;
 mod features;
 mod files;
 mod kills;
+mod last_values;
 mod late_acks;
 mod limits;
 mod mappings;
@@ -75,6 +76,7 @@ crate::collect! {
     features,
     files,
     kills,
+    last_values,
     late_acks,
     limits,
     mappings,

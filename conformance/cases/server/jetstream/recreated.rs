@@ -1,6 +1,7 @@
 //! Mirrors and sources whose origin goes, comes again, or gives up its subjects.
 
 use super::reading::{holds, publish};
+use super::snapshots::{backup, restore};
 use super::stream_configs::{error, update_refusal};
 use crate::Cx;
 use crate::cases::js::{Js, ON, ack};
@@ -16,6 +17,7 @@ crate::cases! {
     wire sources_begin_anew => ["TestJetStreamSourceStreamRecreated", "TestJetStreamSourceStreamRecreatedRespectsStartSeq"],
     cluster replicated_sources_begin_anew => ["TestJetStreamSourceStreamRecreated", "TestJetStreamSourceStreamRecreatedRespectsStartSeq"],
     better mirrors_tell => "recreated-mirror",
+    better sources_go_on_after_a_restore => "restored-origin",
     better empty_at_once => "recreated-at-once",
     wire consumers_that_do_not_fit => ["TestJetStreamDurableStreamMirrorAndSourceIncorrectConsumerConfig"],
 }
@@ -161,6 +163,25 @@ async fn mirrors_tell(cx: Cx) {
         assert_eq!(told.as_deref(), Some(text));
         server.log_line("JetStream source stream \"O\" for stream 'M' was recreated").await;
     }
+}
+
+/// The backup lacks the last message that the source has read.
+async fn sources_go_on_after_a_restore(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.RESTORE.*");
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("O", json!({"subjects": ["foo"]})).await;
+    js.create("S", json!({"sources": [{"name": "O"}]})).await;
+    publish(&mut js, "foo", 2).await;
+    let older = backup(&server, "O", json!({})).await;
+    js.publish("foo", "", "lost").await;
+    holds(&mut js, "S", [3, 1, 3]).await;
+    js.ask("STREAM.DELETE.O", Value::Null).await;
+    assert_eq!(restore(&server, "O", &older).await["error"], Value::Null);
+    assert_eq!(js.publish("foo", "", "new").await, ack("O", 3));
+    let count = if cx.on_upstream() { 6 } else { 4 };
+    eventually(NOTICED, async || js.extent("S").await == [count, 1, count]).await;
+    assert_eq!(js.stored("S", count).await.expect("a message").payload, "new");
 }
 
 /// Upstream may still write to files that it has deleted.

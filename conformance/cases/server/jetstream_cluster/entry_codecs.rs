@@ -21,6 +21,7 @@ crate::cases! {
 }
 
 const MESSAGE: Message<'static> = Message {
+    stamp: None,
     last_seq: 12_345,
     time_ns: 67_890,
     subject: &[b's'; 20],

@@ -77,7 +77,13 @@ async fn snapshots_are_not_ahead_of_their_index(cx: Cx) {
     let fits = |held: u64, logged: u64| held == logged || cx.on_upstream() && held > logged;
     for [stream, consumer] in snapshots {
         let (index, state) = stream.expect("a snapshot of the stream");
-        let is_message = |data: &&Vec<u8>| matches!(Entry::decode(data), Some(Entry::Message(_)));
+        // An entry without a subject is for the replicas alone, and takes no sequence.
+        let is_message = |data: &&Vec<u8>| match Entry::decode(data) {
+            Some(Entry::Message(body)) => {
+                body.message(&mut Vec::new()).is_some_and(|it| !it.subject.is_empty())
+            }
+            _ => false,
+        };
         let logged = up_to(&of_stream, index).iter().filter(is_message).count() as u64;
         let held = EncodedStreamState::decode(&state).unwrap().last_seq;
         assert!(fits(held, logged), "{held} messages, {logged} in the log");
@@ -185,7 +191,14 @@ async fn reservations_after_a_mismatch(cx: Cx) {
     (0..3).for_each(|at| cluster.server(at).allow_errors("last sequence mismatch"));
     let time_ns = jiff::Timestamp::now().as_nanosecond() as i64;
     let stray = Message { last_seq: 100, time_ns, subject: b"S", ..Message::default() };
-    forward(&cluster, 0, &group, message_entry(stray)).await;
+    // docs/deviations.md, skipped-sequences.
+    if cx.on_upstream() {
+        forward(&cluster, 0, &group, message_entry(stray)).await;
+    } else {
+        let (sys, entry) = (cluster.sys(0).await, message_entry(stray));
+        sys.client.publish(format!("$NRG.P.{group}"), entry.into()).await.unwrap();
+        sys.client.flush().await.unwrap();
+    }
     js.publish_at_last("S", "next").await;
     js.stream_leader("S").await;
     eventually(PATIENCE, are_reserved).await;

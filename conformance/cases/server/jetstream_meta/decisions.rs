@@ -167,8 +167,7 @@ fn a_removed_peer_of_a_consumer() {
     let stream =
         Arc::new(stream_on("ab", 2, Limits, json!({"peers": peers("ab"), "removed": ["c"]})));
     let remap = |consumer: Arc<ConsumerAssignment>| {
-        let known =
-            Assigned { stream: stream.clone(), consumers: [("C".to_owned(), consumer)].into() };
+        let known = Assigned::new(stream.clone(), [("C".to_owned(), consumer)].into());
         planner().remap_consumers(&known, &stream)
     };
     // Its target lacks the peer already. Without any other peer, it begins on its target.

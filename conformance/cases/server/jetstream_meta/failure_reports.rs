@@ -9,9 +9,10 @@ use crate::cases::server::jetstream_cluster::js::{Js, consumer, next_json, strea
 use crate::cases::server::jetstream_cluster::meddling::send;
 use crate::cases::server::jetstream_cluster::raft_traffic::{LogTap, META};
 use crate::cases::server::jetstream_cluster::replicas::raft_group;
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, never};
 use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 crate::cases! {
     "server/jetstream_cluster_1_test.go",
@@ -69,7 +70,8 @@ async fn of_a_consumer(cx: Cx) {
     assert_eq!(next_json(&mut answers).await["error"], error);
 }
 
-/// With other clusters to choose from, the meta leader places the stream once more.
+/// With other clusters to choose from, upstream's meta leader places the stream once more. Here it keeps
+/// what it has acknowledged (docs/deviations.md, failed-creation).
 async fn of_a_stream_without_room(cx: Cx) {
     let servers = supercluster(&cx, &[(3, ""); 2]).await;
     let (js, sys) = (servers.js(0).await, servers.sys(0).await);
@@ -77,6 +79,14 @@ async fn of_a_stream_without_room(cx: Cx) {
     let mut answers = send(&js, "$JS.API.STREAM.CREATE.S", &stream("S", 3, json!({}))).await;
     let first = raft_group(&next_json(&mut answers).await);
     let error = json!({"code": 503, "err_code": 10023, "description": "insufficient resources"});
+    if !cx.on_upstream() {
+        assert_eq!(js.publish("S", "acknowledged").await, 1);
+        report(&sys, "stream", &error).await;
+        let is_placed_again = async || log.assignment("S").await["group"]["name"] != first;
+        never(Duration::from_secs(2), is_placed_again).await;
+        assert_eq!(js.publish("S", "next").await, 2);
+        return;
+    }
     report(&sys, "stream", &error).await;
     eventually(PATIENCE, async || log.assignment("S").await["group"]["name"] != first).await;
     eventually(ELECTION, async || raft_group(&settled(&js, "S", 3, |_| true).await) != first).await;

@@ -1,7 +1,7 @@
 //! Operators' requests to the cluster, in the system account. The meta leader answers.
 
 use super::{ClusterApi, streams};
-use crate::base::json;
+use crate::base::json::{self, Decoder};
 use crate::jetstream::api::account;
 use crate::jetstream::api::leaders::StepDownRequest;
 use crate::jetstream::common::request::Request;
@@ -17,11 +17,9 @@ use crate::jetstream::plan::moves::MoveRequest;
 use crate::jetstream::plan::table::{Change, Table};
 use crate::raft::core::MembershipError;
 use crate::raft::wire::PeerId;
-use crate::wire::json::Decoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::Duration;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiMetaServerRemoveRequest")]
@@ -47,9 +45,6 @@ struct Rescued<'a> {
 
 /// The meta leader's result for a request: a response, or none until its proposal is committed.
 type Decision = Result<Option<Vec<u8>>, ApiError>;
-
-/// The polling interval while waiting for a change to commit.
-const POLL: Duration = Duration::from_millis(50);
 
 /// The kind of request.
 #[derive(Clone, Debug)]
@@ -119,6 +114,10 @@ impl ClusterApi {
         if !self.node.is_meta_leader() && !matches!(control, Control::Rescue) {
             return;
         }
+        // Of two removals, the first is to begin and the second to be refused.
+        if let (Control::RemoveServer, Some(system)) = (&control, &self.ctx.system) {
+            return self.defer(system.name.clone(), Some(control), request);
+        }
         let cluster = self.clone();
         self.ctx
             .tasks
@@ -126,8 +125,13 @@ impl ClusterApi {
     }
 
     /// Carries out an authorized request, and answers it. Blocks.
-    pub(super) async fn answer_control(&self, control: &Control, request: &Request) {
-        let Some(answer) = self.control(control, request).await.transpose() else { return };
+    pub(super) async fn answer_control(self: &Arc<Self>, control: &Control, request: &Request) {
+        if let Some(answer) = self.control(control, request).await.transpose() {
+            self.respond(control, request, answer);
+        }
+    }
+
+    fn respond(&self, control: &Control, request: &Request, answer: Answer) {
         let refused = answer.is_err();
         let answer = response::encode(control.kind(), answer);
         let mut text = answer.get().to_owned();
@@ -179,7 +183,7 @@ impl ClusterApi {
         Ok(None)
     }
 
-    async fn control(&self, control: &Control, request: &Request) -> Decision {
+    async fn control(self: &Arc<Self>, control: &Control, request: &Request) -> Decision {
         let (group, payload) =
             (self.node.meta_group().ok_or(errors::CLUSTER_NOT_ACTIVE)?, &*request.payload);
         if !metadata::is_level_enough(&request.headers) {
@@ -220,7 +224,11 @@ impl ClusterApi {
             Control::RemoveServer => {
                 let peer = self.named_server(group, payload)?;
                 match group.remove_peer(peer) {
-                    Ok(()) => self.when_removed(group, peer).await,
+                    Ok(()) => {
+                        let respond = self.clone().respond_when_removed(peer, request.clone());
+                        self.ctx.tasks.spawn_blocking_task(respond);
+                        return Ok(None);
+                    }
                     Err(MembershipError::InProgress) => {
                         Err(errors::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT)
                     }
@@ -238,15 +246,15 @@ impl ClusterApi {
         answer.map(Some)
     }
 
-    /// Waits until the server's removal is committed.
-    async fn when_removed(&self, group: &Group, peer: PeerId) -> Answer {
-        while group.status().changing == Some(peer) && !self.ctx.tasks.is_cancelled() {
-            self.ctx.hub.env.clock().sleep(POLL).await;
-        }
-        match !group.peers().contains(&peer) && group.status().changing != Some(peer) {
+    /// Responds once the server's removal is committed.
+    async fn respond_when_removed(self: Arc<Self>, peer: PeerId, request: Request) {
+        let Some(group) = self.node.meta_group() else { return };
+        let has_ended = group.wait_until(None, || group.status().changing != Some(peer)).await;
+        let answer = match has_ended && !group.peers().contains(&peer) {
             true => success(),
             false => Err(errors::CLUSTER_NOT_LEADER),
-        }
+        };
+        self.respond(&Control::RemoveServer, &request, answer);
     }
 
     /// Lowers the quorum, so that the remaining servers can elect a leader.

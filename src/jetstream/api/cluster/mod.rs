@@ -21,9 +21,8 @@ pub(super) mod streams;
 use crate::base::disk::DiskUse;
 use crate::base::limits::QUEUED_PER_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
-use crate::base::sorted::SortedMap;
+use crate::base::queue::{Full, Queue};
 use crate::base::tasks;
-use crate::base::turns::{Pushed, Turns};
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
 use crate::broker::{Acknowledger, Arrival, Endpoint, Line, Post, Posts, Service, service};
@@ -40,32 +39,6 @@ use crate::raft::log::LogError;
 use control::Control;
 use std::sync::{Arc, Weak};
 
-/// The requests of one account that wait for [`ClusterApi::defer`].
-type Queue = Turns<(Option<Control>, Request)>;
-
-/// The queues by account name. Each has its own worker, since a request may wait for the resolver.
-#[derive(Debug)]
-struct Deferred(Mutex<SortedMap<String, Weak<Queue>>>);
-
-impl Default for Deferred {
-    fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, SortedMap::new()))
-    }
-}
-
-impl Deferred {
-    /// The account's queue, which lasts while it has a worker.
-    fn of(&self, account: &str) -> Arc<Queue> {
-        let mut queues = self.0.lock();
-        queues.get(account).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let queue = Arc::new(Turns::new(QUEUED_PER_ACCOUNT));
-            queues.retain(|_, queue| queue.strong_count() > 0);
-            queues.insert(account.to_owned(), Arc::downgrade(&queue));
-            queue
-        })
-    }
-}
-
 /// The API of a server in a cluster. Every account imports `$JS.API.` from the system account, where
 /// this gets each request.
 #[derive(Debug)]
@@ -75,7 +48,9 @@ pub struct ClusterApi {
     assets: Arc<Assets>,
     /// This server's member of the meta group.
     pub meta: Arc<Cluster>,
-    deferred: Deferred,
+    /// The requests of [`ClusterApi::defer`]. Each account's line has a worker of its own, since a
+    /// request may wait for the resolver.
+    deferred: Queue<(String, Option<Control>, Request)>,
     last_requester: LastRequester,
     ignored: Mutex<reminders::IgnoredRequests>,
     /// The last result of [`ClusterApi::creation_time`].
@@ -147,7 +122,7 @@ impl ClusterApi {
             node: meta.node.clone(),
             assets: meta.assets.clone(),
             meta,
-            deferred: Deferred::default(),
+            deferred: Queue::new(usize::MAX),
             last_requester: LastRequester::default(),
             ignored: Mutex::new(Rank::Leaf, Default::default()),
             last_created_ns: Mutex::new(Rank::Leaf, 0),
@@ -245,17 +220,19 @@ impl ClusterApi {
         }
         let Request { subject, reply, headers, payload, .. } = &request;
         let bytes = subject.len() + reply.len() + 2 * headers.len() + payload.len();
-        let queue = self.deferred.of(&account);
-        match queue.push(&account, (control, request), bytes) {
-            Pushed::Waits => {}
-            Pushed::Refused => self.ctx.hub.log.debug(format_args!(
+        let waiting = (account.clone(), control, request);
+        match self.deferred.try_push(account.as_bytes(), waiting, bytes, QUEUED_PER_ACCOUNT) {
+            Ok(None) => {}
+            Err(Full) => self.ctx.hub.log.debug(format_args!(
                 "Too many JetStream requests of account {account:?}: one gets no answer"
             )),
-            Pushed::MustWork => {
+            Ok(Some(worker)) => {
                 let cluster = self.clone();
                 self.ctx.tasks.spawn_blocking_task(async move {
-                    while let Some((control, request)) = queue.pop() {
-                        cluster.await_system_links().await;
+                    for (account, control, request) in worker {
+                        if !matches!(control, Some(Control::RemoveServer)) {
+                            cluster.await_system_links().await;
+                        }
                         // A panic would otherwise leave the queue busy forever.
                         let handle = async {
                             match control {

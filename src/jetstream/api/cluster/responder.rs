@@ -74,7 +74,7 @@ impl ClusterApi {
 
     fn stream_created(&self, call: &Call<'_>) -> Option<Time> {
         let topic = topic(call.request.subject.strip_prefix(PREFIX)?);
-        let (account, name) = (&call.account.account.name, std::str::from_utf8(&topic.line).ok()?);
+        let (account, name) = (&call.account.account.name, std::str::from_utf8(topic.line).ok()?);
         self.read_latest_table(|table| Some(table.get(account, name)?.stream.created))
     }
 

@@ -53,6 +53,20 @@ pub fn nak_delay(argument: &[u8]) -> Result<Option<i64>, String> {
 }
 
 impl Core {
+    /// The first of its invariants that does not hold.
+    pub(in crate::jetstream::consumer) fn broken_invariant(&self) -> Option<&'static str> {
+        let (floor, last, pending) = (self.floor, self.delivered, &self.pending);
+        let is_below =
+            floor.stream_seq <= last.stream_seq && floor.consumer_seq <= last.consumer_seq;
+        let is_passed = pending.last().is_none_or(|entry| entry.seq < self.next);
+        let invariants = [
+            (is_below, "the ack floor is not beyond the last delivery"),
+            (is_passed, "no pending message is ahead of the consumer"),
+            (pending.deferred() <= pending.len(), "deferred messages are pending"),
+        ];
+        invariants.into_iter().find(|(holds, _)| !holds).map(|(_, text)| text)
+    }
+
     /// Whether an ack for `seq` that names this time is for a delivery of this consumer, and not for one
     /// of the same name in another account or domain, or of a stream that was here before. `None` if
     /// only the stream can tell.
@@ -230,9 +244,12 @@ impl Core {
         match self.pending.first() {
             None => self.floor = self.delivered,
             Some(first) if seq == lowest => {
-                let floor = &mut self.floor;
-                floor.consumer_seq = floor.consumer_seq.max(first.consumer_seq.saturating_sub(1));
-                floor.stream_seq = floor.stream_seq.max(first.seq.saturating_sub(1));
+                // A state from a backup may have pending messages beyond its last delivery.
+                let before = |first: u64, last: u64| first.saturating_sub(1).min(last);
+                let (floor, last) = (&mut self.floor, self.delivered);
+                floor.consumer_seq =
+                    floor.consumer_seq.max(before(first.consumer_seq, last.consumer_seq));
+                floor.stream_seq = floor.stream_seq.max(before(first.seq, last.stream_seq));
             }
             Some(_) => {}
         }

@@ -59,6 +59,13 @@ impl Lag {
 }
 
 impl Source<'_> {
+    /// The messages from `from` on that match, if the stream has noted them as they came.
+    fn noted(&mut self, filter: Filter<'_>, from: u64) -> Option<impl Iterator<Item = u64>> {
+        let Filter::Pattern(pattern) = filter else { return None };
+        let noted = self.filters?.matches(pattern, from..self.store.last_seq().checked_add(1)?)?;
+        Some(noted.filter(|seq| self.holds(*seq)))
+    }
+
     /// Whether the stream has this message, and the filter matches it.
     fn matches(&mut self, seq: u64, filter: Filter<'_>) -> Result<bool, StoreError> {
         match self.store.subject_for_seq(seq) {
@@ -175,6 +182,9 @@ impl Core {
             self.lag.break_even = 0;
             return Ok(source.store.num_pending(from, filter, false)?.0);
         }
+        if let Some(noted) = source.noted(filter, from) {
+            return Ok(noted.count() as u64);
+        }
         let span = (state.last_seq + 1).saturating_sub(from);
         if span <= FEW.max(self.lag.break_even) {
             let matched = (from..=state.last_seq).map(|seq| source.matches(seq, filter));
@@ -214,6 +224,10 @@ impl Core {
     /// Where the store should search for the next message. It would ask its index after a few
     /// messages that do not match, so this passes over them while that is cheaper.
     pub(super) fn search_start(&mut self, source: &mut Source<'_>) -> u64 {
+        let end = source.store.last_seq().saturating_add(1).max(self.next);
+        if let Some(mut noted) = source.noted(self.filters.get(&self.config), self.next) {
+            return noted.next().unwrap_or(end);
+        }
         if let Some(seq) = self.next_listed(source) {
             return seq;
         }
@@ -221,7 +235,7 @@ impl Core {
         if !known || break_even <= FEW {
             return self.next;
         }
-        let end = (source.store.last_seq() + 1).min(self.next.saturating_add(break_even));
+        let end = end.min(self.next.saturating_add(break_even));
         if end <= self.next.saturating_add(FEW) {
             return self.next;
         }

@@ -173,7 +173,26 @@ impl Core {
 
     /// Replicates the consumer's position.
     pub fn replicate_start(&mut self) {
-        self.record_update(Update::Begins(self.delivered.stream_seq + 1));
+        let (seq, selected_seq) = (self.delivered.stream_seq + 1, self.selected_seq());
+        self.record_update(Update::Begins { seq, selected_seq });
+    }
+
+    /// See [`ConsumerState::selected_seq`].
+    fn selected_seq(&self) -> u64 {
+        self.first.back().copied().unwrap_or(0)
+    }
+
+    /// Selects the rest of the last messages of each subject again, after [`Core::restore`]. Of what
+    /// the store lacks yet, or cannot read, all messages are delivered.
+    pub fn select_again(&mut self, selected_seq: u64, source: &mut Source<'_>) {
+        let last = selected_seq.min(source.store.last_seq());
+        if last >= self.next
+            && let Ok(seqs) = source.store.multi_last_seqs(self.filters.get(&self.config), last, 0)
+        {
+            *self.first = seqs.into_iter().filter(|seq| *seq >= self.next).collect();
+            self.next = last + 1;
+            self.lag.forget();
+        }
     }
 
     /// The state to save. `wall_ns` is the wall clock at `now`.
@@ -184,6 +203,7 @@ impl Core {
             ack_floor: self.floor,
             pending: pending.collect(),
             redelivered: BTreeMap::clone(&self.redelivered),
+            selected_seq: self.selected_seq(),
         }
     }
 
@@ -250,6 +270,7 @@ impl Core {
         }
         self.redelivered.retain(|seq, _| *seq <= last_seq);
         self.again.retain(|seq| *seq <= last_seq);
+        self.first = LazyBox::default();
         self.forget_extensions(last_seq + 1);
         (self.delivered.stream_seq, self.next) = (last_seq, last_seq + 1);
         self.lag.forget();

@@ -49,6 +49,7 @@ use crate::base::lazy_box::LazyBox;
 use crate::base::limits::{FREE_PENDING, PENDING_COST};
 use crate::ds::generic_sublist::SimpleSublist;
 use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions};
+use crate::jetstream::stream::FilterIndex;
 use crate::jetstream::stream::removals::Removals;
 use crate::model::{AckPolicy, ConsumerConfig, SequencePair, Time};
 use crate::store::stream::{Filter, StoreError, StoredMessage, StreamStore};
@@ -88,8 +89,8 @@ pub enum Update {
     Held { consumer_seq: u64, seq: u64, stored_time: i64 },
     /// A message is acked or dropped; with `ack_policy: all`, so are all before it.
     Acked { consumer_seq: u64, seq: u64 },
-    /// The consumer begins at this sequence.
-    Begins(u64),
+    /// The consumer begins at `seq`; with [`crate::model::ConsumerState::selected_seq`].
+    Begins { seq: u64, selected_seq: u64 },
     /// Delivery restarts at this position.
     Reset(u64),
 }
@@ -151,6 +152,8 @@ pub struct Source<'a> {
     pub store: &'a mut dyn StreamStore,
     /// The stream's recently removed messages.
     pub removals: &'a Removals,
+    /// Knows the last matches of filters, in a stream with many.
+    pub filters: Option<&'a FilterIndex>,
     /// Later messages wait for their sync, and must not be delivered yet.
     pub durable_seq: u64,
     /// The buffer for loaded messages.

@@ -114,6 +114,7 @@ impl World {
     ) -> T {
         let mut message = StoredMessage::default();
         let mut source = Source {
+            filters: None,
             store: &mut self.store,
             removals: &self.removals,
             durable_seq: u64::MAX,

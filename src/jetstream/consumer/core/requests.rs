@@ -3,12 +3,12 @@
 use super::Outlet;
 use super::status::{self, PullStatus};
 use crate::base::duration::GoDuration;
+use crate::base::json::{self, Decoder};
 use crate::base::lazy_box::Vacant;
 use crate::base::limits::MIN_PULL_HEARTBEAT;
 use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::plan::stream_config::NAME_LEN_MAX;
 use crate::model::{ConsumerConfig, PriorityPolicy};
-use crate::wire::json::{self, Decoder};
 use serde::Deserialize;
 use std::collections::VecDeque;
 

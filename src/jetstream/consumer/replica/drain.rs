@@ -13,7 +13,11 @@ impl Replica {
         let stream = consumer.stream.upgrade()?;
         let jetstream = stream.account.upgrade()?;
         let account = jetstream.account.clone();
-        let lock = || Some(self.leading.lock()).filter(|_| self.lifecycle.leads_until(hand_over));
+        let lock = || Some(self.hold_role()).filter(|_| self.lifecycle.leads_until(hand_over));
+        if consumer.config().deliver_subject.is_empty() {
+            let pulls = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", stream.name, consumer.name);
+            hand_over.hold(&account, &[pulls]).await;
+        }
         let takes_acks = consumer.state.lock().core.acknowledges();
         let acks = {
             let _leading = lock()?;

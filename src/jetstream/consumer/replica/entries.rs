@@ -27,37 +27,37 @@ pub enum Entry<'a> {
 /// subject has a blank.
 const META_INDEX: &[u8] = b"meta ";
 
-/// Encodes an update. `wall` converts the core's monotonic time to wall clock time.
-pub fn encode(update: &Update, wall: impl Fn(i64) -> i64) -> Vec<u8> {
-    let mut out = Vec::with_capacity(32);
+/// Appends an encoded update. `wall` converts the core's monotonic time to wall clock time.
+pub fn encode(update: &Update, wall: impl Fn(i64) -> i64, out: &mut Vec<u8>) {
     match *update {
         Update::Delivered { consumer_seq, seq, deliveries, time } => {
             out.push(DELIVERED);
-            [consumer_seq, seq, deliveries]
-                .iter()
-                .for_each(|number| put_uvarint(&mut out, *number));
-            put_varint(&mut out, wall(time));
+            [consumer_seq, seq, deliveries].iter().for_each(|number| put_uvarint(out, *number));
+            put_varint(out, wall(time));
         }
         Update::Held { consumer_seq, seq, stored_time: time } => {
             out.push(DELIVERED);
-            [consumer_seq, seq, 1].iter().for_each(|number| put_uvarint(&mut out, *number));
-            put_varint(&mut out, time);
+            [consumer_seq, seq, 1].iter().for_each(|number| put_uvarint(out, *number));
+            put_varint(out, time);
         }
         Update::Acked { consumer_seq, seq } => {
             out.push(ACKED);
-            put_uvarint(&mut out, consumer_seq);
-            put_uvarint(&mut out, seq);
+            put_uvarint(out, consumer_seq);
+            put_uvarint(out, seq);
         }
-        Update::Begins(seq) => {
+        Update::Begins { seq, selected_seq } => {
             out.push(SKIP);
             out.extend_from_slice(&seq.to_le_bytes());
+            // Upstream reads no further.
+            if selected_seq > 0 {
+                put_uvarint(out, selected_seq);
+            }
         }
         Update::Reset(seq) => {
             out.push(RESET);
             out.extend_from_slice(&seq.to_le_bytes());
         }
     }
-    out
 }
 
 /// The entry for a pull request that begins to wait, or waits no longer.
@@ -84,7 +84,10 @@ pub fn decode(bytes: &[u8]) -> Option<Entry<'_>> {
         ACKED => {
             Entry::Update(Update::Acked { consumer_seq: cursor.uvarint()?, seq: cursor.uvarint()? })
         }
-        SKIP => Entry::Update(Update::Begins(cursor.u64()?)),
+        SKIP => Entry::Update(Update::Begins {
+            seq: cursor.u64()?,
+            selected_seq: cursor.uvarint().unwrap_or(0),
+        }),
         RESET => Entry::Update(Update::Reset(cursor.u64()?)),
         ADD_REQUEST => Entry::Request(rest),
         REMOVE_REQUEST => {
@@ -104,10 +107,11 @@ mod tests {
         for update in [
             Update::Delivered { consumer_seq: 300, seq: 70_000, deliveries: 2, time: 5 },
             Update::Acked { consumer_seq: 1, seq: 2 },
-            Update::Begins(9),
+            Update::Begins { seq: 9, selected_seq: 0 },
             Update::Reset(10),
         ] {
-            let entry = encode(&update, |at| at);
+            let mut entry = Vec::new();
+            encode(&update, |at| at, &mut entry);
             assert_eq!(decode(&entry), Some(Entry::Update(update)));
             for end in 0..entry.len() {
                 assert_eq!(decode(&entry[..end]), None);

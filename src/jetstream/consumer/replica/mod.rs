@@ -28,46 +28,42 @@ pub(super) use proposals::Proposals;
 use super::core::Update;
 use super::{Consumer, keep};
 use crate::base::json;
-use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Endpoint, Hears, Posts, Service, Subscription, service};
-use crate::jetstream::common::questions::Question;
+use crate::broker::{Arrival, Hears, Posts, Service, Subscription};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
 use crate::jetstream::group::info::ClusterInfo;
-use crate::jetstream::group::{
-    Group, GroupSetup, Halt, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
-};
+use crate::jetstream::group::{Deferred, Driver, GroupSetup, Halt, Node, Role, Transition};
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup};
-use crate::jetstream::stream::{JsAccount, STREAM_IDENTITY, Stream};
+use crate::jetstream::stream::sourcing::position::STREAM_IDENTITY;
+use crate::jetstream::stream::{JsAccount, Stream};
 use crate::model::{ConsumerConfig, ConsumerState, RetentionPolicy, StorageType};
 use crate::raft::log::LogError;
-use arc_swap::ArcSwap;
 use owner::CommittedState;
 use recovered::Recovered;
-use std::ops::Range;
-use std::sync::{Arc, OnceLock, Weak};
+use std::ops::{Deref, Range};
+use std::sync::{Arc, Weak};
 
 /// The cluster state of a consumer on this server.
 #[derive(Debug)]
 pub struct Replica {
+    driver: Driver<ConsumerAssignment>,
     consumer: Weak<Consumer>,
-    node: Weak<Node>,
-    assignment: ArcSwap<ConsumerAssignment>,
-    lifecycle: ReplicaLifecycle,
-    /// Serializes leadership changes.
-    leading: Mutex<()>,
     /// The committed state.
     committed: Mutex<CommittedState>,
-    /// Requests to respond to if this server becomes the leader.
-    deferred_responses: Mutex<Vec<Arc<ConsumerAssignment>>>,
-    endpoint: OnceLock<Arc<Endpoint>>,
-    /// The subscription for info requests from other servers.
-    info_sub: Mutex<Option<Arc<Subscription>>>,
     /// The subscriptions for acks, flow control and pulls; only on the leader.
     subs: Mutex<Vec<Arc<Subscription>>>,
+}
+
+impl Deref for Replica {
+    type Target = Driver<ConsumerAssignment>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.driver
+    }
 }
 
 impl Consumer {
@@ -101,7 +97,7 @@ impl Consumer {
     /// The `cluster` field of the consumer's info.
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
-        let node = replica.node.upgrade()?;
+        let node = replica.node()?;
         let (group, assignment) = (replica.group(), replica.assignment.load());
         Some(node.info(&assignment.group, group.as_deref()))
     }
@@ -128,10 +124,22 @@ impl Consumer {
         let by_interest = stream.config().retention == RetentionPolicy::Interest;
         let replica = stream.replica().filter(|_| by_interest && stream.is_replicated());
         let announcement = replica.as_ref().and_then(|it| it.announcement(&self.name));
-        let Some((replica, announcement)) = replica.zip(announcement) else { return respond() };
+        let announcement = replica.zip(announcement);
+        let start = self.state.lock().proposals.as_mut().and_then(|it| it.watch_start());
+        if announcement.is_none() && start.is_none() {
+            return respond();
+        }
         let hold = self.is_held().then(|| self.hold());
         self.ctx.tasks.spawn_abortable(async move {
-            replica.announce(announcement).await;
+            if let Some((replica, announcement)) = announcement {
+                replica.announce(announcement).await;
+            }
+            // Without a response, the client asks again, and then gets the successor's.
+            if let Some(start) = start
+                && start.await.is_err()
+            {
+                return;
+            }
             respond();
             drop(hold);
         });
@@ -162,44 +170,17 @@ impl Consumer {
         if is_recovered {
             committed.recovered = Recovered::new(committed.core.state().delivered.stream_seq);
         }
-        let replica = Arc::new(Replica {
+        let (account, stream, name) = (assignment.account(), &assignment.stream, &self.name);
+        let label = format!("consumer '{account} > {stream} > {name}'");
+        let replica = Arc::new_cyclic(|me| Replica {
+            driver: Driver::new(node, me, assignment, label, is_new),
             consumer: Arc::downgrade(self),
-            node: Arc::downgrade(node),
-            assignment: ArcSwap::new(assignment.clone()),
-            lifecycle: ReplicaLifecycle::new(
-                &self.ctx.hub,
-                format!(
-                    "consumer '{} > {} > {}'",
-                    assignment.account(),
-                    assignment.stream,
-                    self.name
-                ),
-            ),
-            leading: Mutex::new(Rank::Leading, ()),
             committed: Mutex::new(Rank::Leaf, committed),
-            deferred_responses: Mutex::new(
-                Rank::Leaf,
-                is_new.then(|| assignment.clone()).into_iter().collect(),
-            ),
-            endpoint: OnceLock::new(),
-            info_sub: Mutex::new(Rank::Leaf, None),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
         });
-        let service: Weak<dyn Service> = Arc::<Replica>::downgrade(&replica) as _;
-        let endpoint = replica.endpoint.get_or_init(|| service::endpoint(&self.ctx.hub, service));
-        let subject =
-            format!("$JSC.CI.{}.{}.{}", assignment.account(), assignment.stream, self.name);
-        if let Some(system) = &self.ctx.system {
-            let sub = Subscription::new(Arc::downgrade(endpoint), subject.as_bytes(), b"", b"info");
-            let sub = Arc::new(sub);
-            if system.sublist.insert(sub.clone()).is_ok() {
-                *replica.info_sub.lock() = Some(sub);
-            }
-        }
-        replica.lifecycle.attach(&replica);
+        replica.subscribe(&format!("$JSC.CI.{account}.{stream}.{name}"), b"info");
         self.replica.store(Some(replica.clone()));
-        let _leading = replica.leading.lock();
-        replica.begin(self, is_new)
+        replica.begin(self, is_new, &mut replica.hold_role())
     }
 
     /// Starts a consumer that is not in the table: the ephemeral consumer of a mirror or source.
@@ -220,41 +201,16 @@ impl Consumer {
 }
 
 impl Replica {
-    /// Whether this server is the consumer's leader.
-    pub fn leads(&self) -> bool {
-        self.lifecycle.leads()
-    }
-
-    /// Its state and group.
-    pub fn lifecycle(&self) -> &ReplicaLifecycle {
-        &self.lifecycle
-    }
-
-    /// The state of this replica.
-    pub fn state(&self) -> ReplicaState {
-        self.lifecycle.state()
-    }
-
-    /// The Raft group, if the consumer is replicated.
-    pub fn group(&self) -> Option<Arc<Group>> {
-        self.lifecycle.group()
-    }
-
-    /// The consumer's current assignment.
-    pub fn assignment(&self) -> Arc<ConsumerAssignment> {
-        self.assignment.load_full()
-    }
-
-    /// This server in its cluster, unless JetStream has stopped.
-    pub fn node(&self) -> Option<Arc<Node>> {
-        self.node.upgrade()
-    }
-
-    fn begin(self: &Arc<Self>, consumer: &Arc<Consumer>, is_new: bool) -> Result<(), LogError> {
+    fn begin(
+        self: &Arc<Self>,
+        consumer: &Arc<Consumer>,
+        is_new: bool,
+        role: &mut Role<'_, ConsumerAssignment>,
+    ) -> Result<(), LogError> {
         let assignment = self.assignment();
         let group = &assignment.group;
         if !group.is_replicated() {
-            self.lead(0);
+            self.begin_leading(consumer, 0, role);
             return Ok(());
         }
         let labels = [
@@ -269,13 +225,11 @@ impl Replica {
         };
         let has_initial_state = self.committed.lock().has_begun;
         let setup = GroupSetup::of(group, storage, &labels, is_new, has_initial_state);
-        let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
-        let group = Group::start(&self.node().ok_or(LogError::NoPeers)?, setup, owner)?;
+        let group = self.start_group(setup, Arc::downgrade(self))?;
         if !is_new {
             let (status, seq) = (group.status(), self.delivered_seq());
             self.committed.lock().recovered.set_log(&status, seq);
         }
-        self.lifecycle.join(&group);
         group.begin();
         Ok(())
     }
@@ -332,21 +286,18 @@ impl Replica {
         }
     }
 
-    /// Becomes a follower and stops serving clients.
-    fn follow(&self, consumer: &Consumer) {
-        self.lifecycle.apply(Transition::Follow);
-        self.unlisten(consumer);
-        consumer.stop_delivering();
-    }
-
     /// Becomes the leader. Blocks.
-    fn lead(self: &Arc<Self>, term: u64) {
-        let Some(consumer) = self.consumer.upgrade() else { return };
+    fn begin_leading(
+        &self,
+        consumer: &Arc<Consumer>,
+        term: u64,
+        role: &mut Role<'_, ConsumerAssignment>,
+    ) {
         let Some(stream) = consumer.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
         // The responses below report the state before the first delivery.
         let _hold = consumer.hold();
-        let ended = match self.deliver(&consumer, &stream, &account, term) {
+        let ended = match self.deliver(consumer, &stream, &account, term) {
             Ok(ended) => ended,
             Err(e) => {
                 let label = consumer.label();
@@ -356,7 +307,7 @@ impl Replica {
         };
         if self.subs.lock().iter().any(|sub| sub.is_withdrawn()) {
             // The group has ended in the middle of a hand-over.
-            self.unlisten(&consumer);
+            self.unlisten(consumer);
         }
         if self.subs.lock().is_empty() {
             *self.subs.lock() = self.listen(&account, &stream.name, &consumer.name);
@@ -366,7 +317,7 @@ impl Replica {
         consumer.publish(|posts| posts.append(ended));
         if !leads || consumer.replica().is_none() {
             // The consumer has failed, or was deleted meanwhile.
-            self.unlisten(&consumer);
+            self.unlisten(consumer);
             return consumer.stop_delivering();
         }
         consumer.log_extensions(None);
@@ -388,19 +339,13 @@ impl Replica {
                 },
             );
         }
-        let deferred_responses = std::mem::take(&mut *self.deferred_responses.lock());
-        for (at, assignment) in deferred_responses.iter().enumerate() {
-            consumer.respond_to(assignment);
+        for (at, request) in role.drain(..).enumerate() {
+            consumer.respond_to(&request.assignment);
             if at == 0 {
                 stream.publish_consumer_advisory(&consumer.name, Action::Create);
                 consumer.publish_initial_pause();
             }
         }
-    }
-
-    /// Holds back changes of the leader, which read the configuration. Blocks.
-    pub(super) fn hold_role(&self) -> Guard<'_, ()> {
-        self.leading.lock()
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
@@ -410,9 +355,9 @@ impl Replica {
         assignment: &Arc<ConsumerAssignment>,
         has_new_filters: bool,
     ) -> bool {
-        let _leading = self.leading.lock();
+        let mut role = self.hold_role();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
-            self.deferred_responses.lock().push(assignment.clone());
+            role.push(Deferred { assignment: assignment.clone(), is_new: false });
         } else if !self.leads()
             && !assignment.config.sourcing
             && let Some((group, consumer)) = self.group().zip(self.consumer.upgrade())
@@ -447,22 +392,16 @@ impl Replica {
         consumer: &Arc<Consumer>,
         assignment: &Arc<ConsumerAssignment>,
     ) -> Result<(), LogError> {
-        let _leading = self.leading.lock();
-        if self.lifecycle.has_failed() {
-            return Err(LogError::Invariant);
-        }
-        let before = self.assignment.swap(assignment.clone());
-        let other_group = before.group.name != assignment.group.name;
-        if !other_group && self.lifecycle.is_replicated() == assignment.group.is_replicated() {
-            self.group().inspect(|group| group.set_assigned(assignment.group.staying()));
+        let mut role = self.hold_role();
+        if self.assign(assignment)? {
             return Ok(());
         }
         // A leader keeps delivering, unreplicated until its new group elects it.
         let old = self.lifecycle.take_group();
         if let Some(old) = &old {
-            consumer.publish(|posts| _ = self.apply(consumer, &old.unapplied(), posts));
+            consumer.publish(|posts| _ = self.apply_entries(consumer, &old.unapplied(), posts));
             if self.leads() || !assignment.group.is_replicated() {
-                self.lead(0);
+                self.begin_leading(consumer, 0, &mut role);
             }
             consumer.save_now()?;
             old.delete();
@@ -474,38 +413,12 @@ impl Replica {
         let committed =
             CommittedState::new(&consumer.config(), own.or_else(|| assignment.state.clone()));
         *self.committed.lock() = committed;
-        self.begin(consumer, true)
+        self.begin(consumer, true, &mut role)
     }
 
     /// Unsubscribes and leaves the group; `delete` also removes the group's log. Blocks.
     pub(in crate::jetstream) fn leave(&self, delete: bool) {
-        let (_, group) = self.lifecycle.leave(Transition::Stop);
-        let consumer = self.consumer.upgrade();
-        if let Some(consumer) = &consumer {
-            let info_sub = self.info_sub.lock().take();
-            if let (Some(system), Some(sub)) = (&consumer.ctx.system, info_sub) {
-                system.sublist.remove(&sub);
-                sub.close();
-            }
-            self.unlisten(consumer);
-        }
-        match group {
-            Some(group) if delete => group.delete(),
-            Some(group) => group.stop(),
-            None => {}
-        }
-    }
-
-    fn answer_info_request(&self, question: Question, to: Vec<u8>) {
-        let (Some(consumer), Some(node)) = (self.consumer.upgrade(), self.node()) else {
-            return;
-        };
-        let answer = move || node.send(&to, b"", &json::compact(&consumer.info()));
-        if self.leads() {
-            answer();
-        } else if self.group().is_none_or(|group| group.is_leaderless()) {
-            question.answer_as_follower(answer);
-        }
+        self.stop(delete, || self.consumer.upgrade().iter().for_each(|it| self.unlisten(it)));
     }
 }
 
@@ -519,7 +432,10 @@ impl Service for Replica {
         let Some(account) = stream.and_then(|stream| stream.account.upgrade()) else { return };
         for arrival in arrivals {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
-            account.questions.take(move |question| replica.answer_info_request(question, to));
+            account.questions.take(move |question| {
+                let Some(consumer) = replica.consumer.upgrade() else { return };
+                replica.answer_info(question, to, move || json::compact(&consumer.info()));
+            });
         }
     }
 }

@@ -3,13 +3,18 @@
 use super::entries::{self, Entry};
 use super::recovered::Recovered;
 use super::{Replica, Update};
+use crate::base::changes::Changes;
 use crate::base::disk::DiskUse;
 use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
 use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::{self, PeerInfo};
-use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
+use crate::jetstream::group::{
+    ApplyResult, Deferred, Drain, Event, Group, HandOver, Owner, ReplicaState, Replicated, Role,
+    Transition,
+};
+use crate::jetstream::plan::assignment::ConsumerAssignment;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
@@ -80,7 +85,9 @@ impl CommittedState {
                 // A log with the first delivery has the full history. Prefer it to the state file,
                 // which has no checksum.
                 if std::mem::take(&mut self.is_as_opened) && consumer_seq == 1 {
+                    let selected_seq = core.state().selected_seq;
                     core.reset(0);
+                    core.set_selected(selected_seq);
                 }
                 // The leader's clock may be ahead. Only a NAK, which is no new delivery, means a later time.
                 let is_new = consumer_seq > core.state().delivered.consumer_seq;
@@ -113,7 +120,10 @@ impl CommittedState {
                 }
                 let _ = core.update_acks(consumer_seq, seq);
             }
-            Update::Begins(seq) => core.update_starting(seq.saturating_sub(1)),
+            Update::Begins { seq, selected_seq } => {
+                core.update_starting(seq.saturating_sub(1));
+                core.set_selected(selected_seq);
+            }
             Update::Reset(seq) => {
                 self.last_times = (None, None);
                 core.reset(seq.saturating_sub(1));
@@ -166,7 +176,7 @@ impl Consumer {
 }
 
 impl Replica {
-    pub(super) fn apply(
+    pub(super) fn apply_entries(
         &self,
         consumer: &Arc<Consumer>,
         entries: &[AppendEntry],
@@ -185,7 +195,8 @@ impl Replica {
                     Some(Entry::Update(update)) => {
                         is_reset |= matches!(update, Update::Reset(_));
                         // Until its start was committed, the consumer held back earlier messages.
-                        is_reset |= !committed.is_in_log && matches!(update, Update::Begins(2..));
+                        is_reset |= !committed.is_in_log
+                            && matches!(update, Update::Begins { seq: 2.., .. });
                         committed.update(update, now, wall_ns, &mut done);
                         let seq = committed.core.state().delivered.stream_seq;
                         committed.recovered.updated(at, seq);
@@ -217,8 +228,32 @@ impl Replica {
         }
         ApplyResult::Done
     }
+}
 
-    fn restore(&self, consumer: &Consumer, snapshot: &Snapshot) -> ApplyResult {
+impl Replicated for Replica {
+    type Assignment = ConsumerAssignment;
+    type Asset = Consumer;
+
+    fn asset(&self) -> Option<Arc<Consumer>> {
+        self.consumer.upgrade()
+    }
+
+    fn apply(
+        self: Arc<Self>,
+        consumer: Arc<Consumer>,
+        _: &Arc<Group>,
+        entries: Vec<AppendEntry>,
+        posts: &mut Posts,
+    ) -> ApplyResult {
+        self.apply_entries(&consumer, &entries, posts)
+    }
+
+    fn restore(
+        self: Arc<Self>,
+        consumer: Arc<Consumer>,
+        _: &Arc<Group>,
+        snapshot: Snapshot,
+    ) -> ApplyResult {
         let state = match codec::decode_snapshot(&snapshot.data) {
             Ok(state) => state,
             Err(e) => {
@@ -249,8 +284,12 @@ impl Replica {
         ApplyResult::Done
     }
 
-    /// Keeps the leader of `term` from skipping messages by outdated filters. Returns whether it may lead.
-    async fn await_filters(&self, consumer: &Consumer, group: &Arc<Group>, term: u64) -> bool {
+    fn note_leader_at(&self, index: u64, has_elected: bool) {
+        self.committed.lock().recovered.note_leader_at(index, has_elected);
+    }
+
+    /// A leader must not skip messages by outdated filters.
+    async fn accepts_lead(&self, consumer: &Consumer, group: &Arc<Group>, term: u64) -> bool {
         let may_skip = consumer_config::filters(&consumer.config()).next().is_some();
         let Some(node) = self.node().filter(|_| may_skip && term > 1) else { return true };
         // The log's index is the second choice: snapshots and upstream's leaders leave it out, and the
@@ -258,35 +297,39 @@ impl Replica {
         let changed_at = self.committed.lock().meta_index;
         let index = node.meta_read_index().await.unwrap_or(changed_at);
         let is_needed = || self.lifecycle.has(group) && group.led_term() == Some(term);
-        node.await_applied(index, LOST_QUORUM, is_needed).await;
-        node.has_applied(index.min(changed_at))
+        node.await_applied(index, LOST_QUORUM, self.driver.changes(), is_needed).await;
+        let has_filters = node.has_applied(index.min(changed_at));
+        // A later term has an event of its own.
+        if !has_filters && group.led_term() == Some(term) {
+            group.step_down(None);
+        }
+        has_filters
     }
 
-    /// Handles an event that may block.
-    fn handle(self: &Arc<Self>, consumer: &Arc<Consumer>, group: &Arc<Group>, event: &Event) {
-        let _leading = self.leading.lock();
-        match *event {
-            _ if !self.lifecycle.has(group) => {}
-            Event::Leader { leading: true, term, .. } => self.lead(term),
-            // A consumer that predates its group keeps delivering while this server takes the lead.
-            Event::Leader { leader, .. }
-                if leader == Some(consumer.ctx.peer_id()) && !self.leads() => {}
-            Event::Leader { leader, .. } => {
-                if leader.is_some() {
-                    // The new leader responds to these requests, unless it saw them before a
-                    // hand-over. A source's request needs the leader, and is repeated.
-                    let mut deferred = std::mem::take(&mut *self.deferred_responses.lock());
-                    let has_ceded = group.note_successor();
-                    deferred.retain(|it| has_ceded && !it.config.sourcing);
-                    deferred.iter().for_each(|assignment| consumer.respond_to(assignment));
-                } else if self.leads() && !group.status().has_quorum {
-                    consumer.report_quorum_lost();
-                }
-                self.follow(consumer);
-            }
-            Event::QuorumLost => consumer.report_quorum_lost(),
-            _ => {}
+    fn lead(
+        self: &Arc<Self>,
+        consumer: &Arc<Consumer>,
+        term: u64,
+        role: &mut Role<'_, ConsumerAssignment>,
+    ) {
+        self.begin_leading(consumer, term, role);
+    }
+
+    fn follow(self: &Arc<Self>, consumer: &Arc<Consumer>, _: bool) {
+        self.lifecycle.apply(Transition::Follow);
+        self.unlisten(consumer);
+        consumer.stop_delivering();
+    }
+
+    /// A source's request needs the leader, and is repeated.
+    fn respond_for_successor(consumer: &Arc<Consumer>, request: &Deferred<ConsumerAssignment>) {
+        if !request.assignment.config.sourcing {
+            consumer.respond_to(&request.assignment);
         }
+    }
+
+    fn report_quorum_lost(consumer: &Consumer) {
+        consumer.report_quorum_lost();
     }
 }
 
@@ -301,34 +344,25 @@ impl Owner for Replica {
         event: Event,
         posts: &mut Posts,
     ) -> ApplyResult {
-        let Some(consumer) = self.consumer.upgrade().filter(|_| self.lifecycle.has(group)) else {
-            return ApplyResult::Stopped;
-        };
-        match event {
-            Event::Committed(entries) => self.apply(&consumer, &entries, posts),
-            Event::Restore(snapshot) => self.restore(&consumer, &snapshot),
-            Event::LeaderAt(index) => {
-                let has_elected = group.elected_term().is_some();
-                self.committed.lock().recovered.note_leader_at(index, has_elected);
-                ApplyResult::Done
-            }
-            event => {
-                let own = group.clone();
-                group.finish_in_task(async move {
-                    if let Event::Leader { leading: true, term, .. } = event
-                        && !self.await_filters(&consumer, &own, term).await
-                    {
-                        // A later term has an event of its own.
-                        if own.led_term() == Some(term) {
-                            own.step_down(None);
-                        }
-                    } else {
-                        self.handle(&consumer, &own, &event);
-                    }
-                    ApplyResult::Done
-                })
-            }
-        }
+        self.drive(group, event, posts)
+    }
+
+    fn changes(&self) -> Arc<Changes> {
+        self.driver.changes().clone()
+    }
+
+    fn may_move(&self) -> bool {
+        self.assignment().group.desired.is_none()
+            && self.consumer.upgrade().is_some_and(|it| it.state.lock().core.pin().is_none())
+    }
+
+    fn could_lead(&self) -> bool {
+        let stream = self.consumer.upgrade().and_then(|consumer| consumer.stream.upgrade());
+        let has_messages = stream.and_then(|stream| stream.replica()).is_some_and(|replica| {
+            matches!(replica.state(), ReplicaState::Following | ReplicaState::Leading(_))
+                && replica.group().is_some_and(|group| group.health().is_healthy)
+        });
+        has_messages && self.state() == ReplicaState::Following
     }
 
     fn snapshot(&self) -> Option<Vec<u8>> {

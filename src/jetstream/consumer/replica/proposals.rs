@@ -24,6 +24,23 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Bytes of reply subjects that a turn may spend on average on comparing the waiting requests.
 const COMPARED_PER_TURN: usize = 64 << 10;
 
+/// Entries that are yet to be proposed.
+#[derive(Default)]
+struct Entries(Vec<Batch>);
+
+impl Entries {
+    fn push_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let has_room = |last: &mut Batch| last.len() < BATCH_LEN && last.bytes() < BATCH_BYTES;
+        let mut batch = self.0.pop_if(has_room).unwrap_or_else(|| Batch::with_capacity(128));
+        batch.push_with(EntryKind::Normal, write).expect("a batch takes more entries");
+        self.0.push(batch);
+    }
+
+    fn push(&mut self, entry: &[u8]) {
+        self.push_with(|out| out.extend_from_slice(entry));
+    }
+}
+
 /// What a leader has proposed.
 #[derive(Debug)]
 pub struct Proposals {
@@ -37,6 +54,9 @@ pub struct Proposals {
     last_update: u64,
     /// Clients' resets, each reported when its index is committed.
     resets: VecDeque<(u64, oneshot::Sender<()>)>,
+    /// The index of a start that a successor would choose differently, until it is committed, and the
+    /// responses that wait for that.
+    start: Option<(u64, Vec<oneshot::Sender<()>>)>,
     /// The reply subjects of the pull requests that the followers know of.
     requests: SortedSet<Box<[u8]>>,
     /// Turns until they are next compared with those that wait.
@@ -53,6 +73,7 @@ impl Proposals {
             answer_bytes: 0,
             last_update: 0,
             resets,
+            start: None,
             requests,
             skips: 0,
         })
@@ -63,6 +84,19 @@ impl Proposals {
         let (sender, receiver) = oneshot::channel();
         self.resets.push_back((self.last_update, sender));
         receiver
+    }
+
+    /// Has responses wait for the start that was just proposed.
+    pub(super) fn guard_start(&mut self) {
+        self.start = Some((self.last_update, Vec::new()));
+    }
+
+    /// Completes when that start is committed; fails if the leadership ends first.
+    pub(super) fn watch_start(&mut self) -> Option<oneshot::Receiver<()>> {
+        let (_, watchers) = self.start.as_mut()?;
+        let (sender, receiver) = oneshot::channel();
+        watchers.push(sender);
+        Some(receiver)
     }
 
     /// Whether so many answers and advisories wait for a commit that further acks are dropped.
@@ -93,11 +127,14 @@ impl Proposals {
             // The request may have timed out.
             let _ = reset.send(());
         }
+        if let Some((_, watchers)) = self.start.take_if(|(at, _)| *at <= index) {
+            watchers.into_iter().for_each(|watcher| _ = watcher.send(()));
+        }
     }
 
     /// Adds entries for new and ended pull requests, so that the next leader can tell the waiting
     /// clients to retry. Followers learn of changes to a very long queue some turns later.
-    fn note_requests(&mut self, core: &Core, out: &mut Vec<Vec<u8>>) {
+    fn note_requests(&mut self, core: &Core, out: &mut Entries) {
         if self.skips > 0 {
             self.skips -= 1;
             return;
@@ -108,14 +145,14 @@ impl Proposals {
         self.requests.retain(|reply| {
             let waits = waiting.contains(&**reply);
             if !waits {
-                out.push(entries::encode_request(reply, false));
+                out.push(&entries::encode_request(reply, false));
             }
             waits
         });
         for reply in core.waiting_replies() {
             if !self.requests.contains(reply) {
                 self.requests.insert(reply.into());
-                out.push(entries::encode_request(reply, true));
+                out.push(&entries::encode_request(reply, true));
             }
         }
     }
@@ -128,20 +165,10 @@ impl Proposals {
 
     /// Proposes entries and returns the last index. After losing leadership it returns an index
     /// that never commits; clients then get their messages from the new leader.
-    fn propose(&self, entries: &[Vec<u8>], posts: &mut Posts) -> Option<u64> {
-        let (mut index, mut entries) = (None, entries.iter().peekable());
-        while entries.peek().is_some() {
-            let mut batch = Batch::default();
-            while batch.len() < BATCH_LEN
-                && batch.bytes() < BATCH_BYTES
-                && let Some(entry) = entries.next()
-            {
-                let added = batch.push(EntryKind::Normal, &[entry]);
-                assert!(added, "a batch takes more entries");
-            }
-            index = Some(self.group.propose(self.term, batch, posts).unwrap_or(u64::MAX));
-        }
-        index
+    fn propose(&self, entries: Entries, posts: &mut Posts) -> Option<u64> {
+        let propose =
+            |_, batch| Some(self.group.propose(self.term, batch, posts).unwrap_or(u64::MAX));
+        entries.0.into_iter().fold(None, propose)
     }
 }
 
@@ -150,10 +177,10 @@ impl Consumer {
     pub(super) fn propose_requests_again(&self) {
         self.publish(|posts| {
             let state = self.state.lock();
-            let waiting = state.core.waiting_replies();
-            let entries: Vec<_> = waiting.map(|it| entries::encode_request(it, true)).collect();
+            let (waiting, mut entries) = (state.core.waiting_replies(), Entries::default());
+            waiting.for_each(|it| entries.push(&entries::encode_request(it, true)));
             if let Some(proposals) = &state.proposals {
-                proposals.propose(&entries, posts);
+                proposals.propose(entries, posts);
             }
         });
     }
@@ -168,7 +195,8 @@ impl Consumer {
         self.publish(|posts| {
             let state = self.state.lock();
             if let Some(proposals) = &state.proposals {
-                proposals.propose(&[entries::encode_meta_index(index)], posts);
+                let entry = Batch::of(EntryKind::Normal, &entries::encode_meta_index(index));
+                proposals.propose(Entries(vec![entry]), posts);
             }
         });
     }
@@ -186,11 +214,13 @@ impl Consumer {
         // The wall clock is read last, so that a delay in between never shortens a wait.
         let (updates, now) = (state.core.take_updates(), self.now());
         let offset = self.ctx.now_ns() - now;
-        let encode = |update| entries::encode(update, |at| at.saturating_add(offset));
-        let mut entries: Vec<_> = updates.iter().map(encode).collect();
+        let mut entries = Entries::default();
+        for update in &updates {
+            entries.push_with(|out| entries::encode(update, |at| at.saturating_add(offset), out));
+        }
         proposals.note_requests(&state.core, &mut entries);
         let output = posts.split_off(mark);
-        let index = proposals.propose(&entries, posts).filter(|_| !updates.is_empty());
+        let index = proposals.propose(entries, posts).filter(|_| !updates.is_empty());
         proposals.last_update = index.unwrap_or(proposals.last_update);
         // A repeated acknowledgement has no entry, and must not be confirmed before the first one.
         let before = proposals.parked.back().filter(|_| !output.is_empty());

@@ -5,7 +5,7 @@ use crate::broker::{Post, Posts};
 use crate::jetstream::consumer::outlet::answer;
 use crate::jetstream::consumer::{Consumer, fresh_core};
 use crate::jetstream::stream::{JsAccount, Stream};
-use crate::model::RetentionPolicy;
+use crate::model::{DeliverPolicy, RetentionPolicy};
 use std::sync::Arc;
 
 impl Replica {
@@ -70,6 +70,15 @@ impl Replica {
                 self.committed.lock().replace(own);
             }
             state.proposals = Some(proposals);
+            // A successor without this start would begin at a later end, and skip the messages between.
+            let begins_at_end = !matches!(
+                config.deliver_policy,
+                DeliverPolicy::All | DeliverPolicy::ByStartSequence
+            );
+            if was_follower && is_new && begins_at_end {
+                consumer.replicate(state, posts.mark(), false, posts);
+                state.proposals.iter_mut().for_each(|proposals| proposals.guard_start());
+            }
         });
         Ok(ended)
     }

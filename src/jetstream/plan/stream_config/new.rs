@@ -57,6 +57,7 @@ pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Crea
     }
     if let Some(existing) = setting.stream(&config.name) {
         metadata::copy_level(&mut config.metadata, &existing.metadata);
+        metadata::copy_predecessors(&mut config.metadata, &existing.metadata);
         return match config == *existing {
             true => Ok(Creation::Same),
             false => Err(errors::STREAM_NAME_EXIST),
@@ -80,6 +81,7 @@ pub fn check_restore(
     match check_new(config, setting) {
         Ok(Creation::New(mut config)) => {
             metadata::restore_level(&mut config.metadata, &before).map_err(invalid)?;
+            metadata::copy_predecessors(&mut config.metadata, &before);
             Ok(StreamConfig { sealed, ..*config })
         }
         Err(error) if error != errors::STREAM_NAME_EXIST => Err(error),

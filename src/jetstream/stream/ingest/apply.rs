@@ -5,7 +5,7 @@ use super::check::{Checked, Rollup};
 use super::timers::Task;
 use crate::broker::Post;
 use crate::jetstream::stream::retention;
-use crate::model::{RetentionPolicy, Time};
+use crate::model::{RetentionPolicy, StorageType, Time};
 use crate::store::message;
 use crate::store::stream::{Filter, StoreError};
 use crate::wire::mqtt::copies;
@@ -62,10 +62,15 @@ impl Turn<'_> {
     ) -> Result<u64, StoreError> {
         self.is_changed = true;
         self.readers.stored(&checked.subject);
+        let time_ns = checked.time_ns.unwrap_or(self.now_ns);
         if !wanted {
             // Acknowledge the message as if it had been stored and removed.
-            let seq = self.store.skip(0, self.now_ns, true)?;
-            self.removals.skipped();
+            let has_id = !checked.id.is_empty() && self.rules.config.duplicate_window.0 > 0;
+            let seq = if has_id && self.store.kind() == StorageType::File {
+                self.store.skip_with_id(checked.new_message(), time_ns)?
+            } else {
+                self.store.skip(0, time_ns, true).inspect(|_| self.removals.skipped())?
+            };
             self.note_source(&checked.headers);
             self.remember(checked.id, self.now_ns);
             self.replace(checked, 0, 0)?;
@@ -76,7 +81,6 @@ impl Turn<'_> {
             Some(_) => self.last_of(&checked.subject),
             None => 0,
         };
-        let time_ns = checked.time_ns.unwrap_or(self.now_ns);
         self.store.store_raw(checked.new_message(), 0, time_ns, false)?;
         let seq = self.store.last_seq();
         self.remember(checked.id, self.now_ns);
@@ -105,8 +109,7 @@ impl Turn<'_> {
     /// Applies a rollup to the messages before `end` (0 for all) but the last `keep`. A stream that
     /// forbids rollups may still source such messages, and stores them as ordinary ones.
     fn replace(&mut self, checked: &Checked<'_>, end: u64, keep: u64) -> Result<(), StoreError> {
-        let config = &self.rules.config;
-        if !config.allow_rollup_hdrs || config.deny_purge || end == 1 {
+        if !checked.allows_rollup.unwrap_or_else(|| self.rules.allows_rollup()) || end == 1 {
             return Ok(());
         }
         // Purging even an empty store takes several syncs.

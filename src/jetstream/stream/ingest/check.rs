@@ -86,6 +86,8 @@ pub struct Checked<'a> {
     pub value: Option<String>,
     /// The timestamp in a mirror's origin; `None` means now.
     pub time_ns: Option<i64>,
+    /// Whether `rollup` and `ends` count, if a stamp says so and not the configuration.
+    pub allows_rollup: Option<bool>,
 }
 
 impl<'a> Checked<'a> {
@@ -113,6 +115,7 @@ impl<'a> Checked<'a> {
             ends: if ends { directives.scheduler.unwrap_or_default() } else { b"" },
             value: None,
             time_ns: None,
+            allows_rollup: None,
         }
     }
 
@@ -190,8 +193,34 @@ impl Turn<'_> {
         if origin != Origin::Marker {
             self.check_subject_room(&checked.subject)?;
         }
-        self.store.admit(&checked.new_message()).map_err(Refusal::Store)?;
+        match self.store.admit(&checked.new_message(), &self.rules.limits) {
+            Err(StoreError::MaxMsgs | StoreError::MaxBytes) if self.makes_room(&checked) => {}
+            admitted => admitted.map_err(Refusal::Store)?,
+        }
         Ok(checked)
+    }
+
+    /// Whether a rollup replaces enough to leave a full stream no fuller, or within its limits.
+    #[cold]
+    fn makes_room(&mut self, checked: &Checked<'_>) -> bool {
+        let filter = match checked.rollup.filter(|_| self.rules.allows_rollup()) {
+            Some(Rollup::Subject) => Filter::of(&checked.subject),
+            Some(Rollup::All) => Filter::All,
+            None => return false,
+        };
+        let max = u64::try_from(self.rules.limits.max_bytes).ok().filter(|max| *max > 0);
+        let free = max.unwrap_or(u64::MAX).saturating_sub(self.store.bytes());
+        let mut needed = self.store.size_of(&checked.new_message()).saturating_sub(free);
+        let (found, mut next) = (&mut self.ingest.found, 1);
+        while self.store.load_next(filter, next, found).is_ok() {
+            let (subject, headers, payload) = (found.subject(), found.headers(), found.payload());
+            let size = self.store.size_of(&NewMessage { subject, headers, payload, ttl_s: 0 });
+            if size >= needed {
+                return true;
+            }
+            (needed, next) = (needed - size, found.seq + 1);
+        }
+        false
     }
 
     /// Validates and returns the counter increment.
@@ -292,8 +321,7 @@ impl Turn<'_> {
         origin: Origin,
     ) -> Result<Option<Rollup>, ApiError> {
         let Some(what) = what else { return Ok(None) };
-        let config = &self.rules.config;
-        if (!config.allow_rollup_hdrs || config.deny_purge) && origin == Origin::Client {
+        if !self.rules.allows_rollup() && origin == Origin::Client {
             return Err(errors::stream_rollup_failed("rollup not permitted"));
         }
         match what.to_ascii_lowercase().as_slice() {

@@ -8,6 +8,7 @@ use super::answers::AckFields;
 use super::check::{Checked, Origin, asked_ttl_s};
 use super::counters::Counter;
 use super::directives::{Directives, given};
+use super::plain::PlainEnd;
 use super::timers::Task;
 use super::undecided::{Growth, Lookup};
 use super::{SLOW_TURN, Turn};
@@ -18,11 +19,15 @@ use crate::broker::Posts;
 use crate::config::jetstream::RaftLog;
 use crate::jetstream::common::response;
 use crate::jetstream::errors;
+use crate::jetstream::stream::replica::entries::MESSAGE;
 use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge};
 use crate::jetstream::stream::{Stream, retention};
+use crate::model::RetentionPolicy;
 use crate::raft::wire::{AppendEntry, EntryKind};
+use crate::store::digest::Digest;
 use crate::store::stream::{Filter, StoreError, seq_max};
 use crate::wire::subject::split_return_path;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -117,6 +122,13 @@ pub struct OpenBatch {
     growth: Growth,
 }
 
+impl OpenBatch {
+    /// Its messages so far.
+    pub(super) fn len(&self) -> u64 {
+        self.entries.len() as u64
+    }
+}
+
 /// All replicas must draw the same number for a `random()` transform.
 pub(super) fn shared_rng(message: &Message<'_>) -> Rng {
     Rng::from_seed(message.last_seq ^ message.time_ns as u64)
@@ -168,6 +180,20 @@ impl Turn<'_> {
         let term = entries.last().map_or(0, |last| last.header.term);
         pipeline.leading.take_if(|leading| leading.term < term);
         pipeline.undecided.enter_term(term);
+        let mut end = std::mem::take(&mut pipeline.plain_end);
+        let applied = self.apply_entries(entries, skipped, pace, &mut end);
+        self.ingest.pipeline.iter_mut().for_each(|it| it.plain_end = std::mem::take(&mut end));
+        applied
+    }
+
+    fn apply_entries(
+        &mut self,
+        entries: &[AppendEntry],
+        skipped: usize,
+        pace: Pace,
+        end: &mut PlainEnd,
+    ) -> Applied {
+        let mut expects_plain = None;
         let items =
             entries.iter().flat_map(|entry| entry.entries().map(|item| (entry.index(), item)));
         let early_end = self.stream.ctx.hub.env.buggify("commit in parts").then_some(skipped + 1);
@@ -175,9 +201,14 @@ impl Turn<'_> {
             if (self.is_spent || early_end == Some(done)) && pace != Pace::Whole {
                 return self.leave_rest(entries, done);
             }
+            let is_plain = item.kind == EntryKind::Normal
+                && item.data.first() == Some(&MESSAGE)
+                && *expects_plain.get_or_insert_with(|| self.expects_plain(end))
+                && self.apply_plain(item.data, end);
+            expects_plain = expects_plain.filter(|_| is_plain);
             if item.kind != EntryKind::Normal {
                 self.reject_open();
-            } else if let Err(obstacle) = self.apply_entry(index, item.data, pace) {
+            } else if !is_plain && let Err(obstacle) = self.apply_entry(index, item.data, pace) {
                 return match obstacle {
                     ApplyError::Missing(last_seq) => Applied::Missing { last_seq, index, done },
                     ApplyError::Slow => self.leave_rest(entries, done),
@@ -230,15 +261,19 @@ impl Turn<'_> {
         let mut may_be_slow = true;
         match entry {
             Some(Entry::Message(body)) => match body.message(&mut Vec::new()) {
+                Some(tick) if tick.subject.is_empty() && tick.stamp.is_some() => {
+                    pace.admit(self.changes_limits(&tick) || tick.digest_token().is_some())?;
+                    self.apply_tick(&tick);
+                }
                 // Upstream leaders send a source's flow control replies through the log.
                 Some(message) if message.subject.is_empty() && !message.is_skipped() => {}
                 Some(message) => {
                     let directives = Directives::read(message.headers);
-                    pace.admit(directives.may_purge())?;
+                    pace.admit(directives.may_purge() || self.changes_limits(&message))?;
                     self.require(self.seq_before(&message))?;
                     self.require_decision(index, &message, Some(Growth::default()), pace)?;
                     self.apply_message(&message, &directives, None);
-                    may_be_slow = directives.may_be_slow();
+                    may_be_slow = directives.may_be_slow() || body.is_packed();
                 }
                 None => return Err(self.unknown_entry(data)),
             },
@@ -257,6 +292,7 @@ impl Turn<'_> {
                 // Erasing rewrites a part of a file.
                 pace.admit(!delete.no_erase)?;
                 self.apply_delete(&delete);
+                may_be_slow = !delete.no_erase;
                 if let Some(group) = self.stream.group().filter(|_| !delete.no_erase) {
                     group.erase_entries(index);
                 }
@@ -293,7 +329,7 @@ impl Turn<'_> {
     }
 
     /// The sequence that a message follows.
-    fn seq_before(&self, message: &Message<'_>) -> u64 {
+    pub(super) fn seq_before(&self, message: &Message<'_>) -> u64 {
         self.without_refused(message.last_seq)
     }
 
@@ -342,7 +378,9 @@ impl Turn<'_> {
     ) -> Result<(), ApplyError> {
         let mut buffer = Vec::new();
         let message = body.message(&mut buffer).ok_or_else(|| self.unknown_entry(data))?;
-        let (before, may_purge) = (message.last_seq, Directives::read(message.headers).may_purge());
+        let before = message.last_seq;
+        let may_purge =
+            Directives::read(message.headers).may_purge() || self.changes_limits(&message);
         let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
         let staged = self.open_batch().filter(is_next).map(|open| open.growth).unwrap_or_default();
         let growth = self.require_decision(index, &message, ends.then_some(staged), pace)?;
@@ -413,7 +451,12 @@ impl Turn<'_> {
                 if self.store.last_seq() >= seq_max(self.store.kind()) => {}
             Err(e) => return self.store_failed(e),
         }
-        self.reached(seq.min(self.store.last_seq()));
+        self.passed(seq.min(self.store.last_seq()), message);
+    }
+
+    /// Notes that the log has reached this stream sequence with a message, which is in flight no more.
+    pub(super) fn passed(&mut self, seq: u64, message: &Message<'_>) {
+        self.reached(seq);
         if let Some(leading) = self.ingest.pipeline.as_mut().and_then(|it| it.leading.as_mut()) {
             leading.stored(message.last_seq, self.posts);
         }
@@ -464,7 +507,8 @@ impl Turn<'_> {
             }
             return Ok(());
         }
-        let subject = self.rules.subject(message.subject, &mut shared_rng(message));
+        self.follow_limits(message);
+        let subject = self.stored_subject(message);
         let mut checked = Checked::new(subject, message.headers, message.payload, directives);
         checked.time_ns = Some(message.time_ns);
         checked.ttl_s = asked_ttl_s(directives).unwrap_or(0);
@@ -473,7 +517,10 @@ impl Turn<'_> {
             let counter = Counter::read(&checked.headers, &checked.payload);
             checked.value = counter.map(|counter| counter.total.to_string());
         }
-        if let Err(e) = self.settle_ttl(directives, &mut checked) {
+        checked.allows_rollup = message.stamp.map(|stamp| stamp.allows_rollup);
+        if message.stamp.is_none()
+            && let Err(e) = self.settle_ttl(directives, &mut checked)
+        {
             let name = &self.stream.name;
             self.stream.ctx.hub.log.debug(format_args!("Stream {name}: {e}"));
         }
@@ -488,14 +535,51 @@ impl Turn<'_> {
                 seq,
                 more.unwrap_or(AckFields::Nothing),
             );
-            // The last interested consumer was deleted while the message was in flight.
-            if message.wanted == Some(true)
-                && !retention::is_still_wanted(self.stream, self.readers, &checked.subject, seq)
-            {
-                self.propose_removal(seq);
+            if message.wanted == Some(true) {
+                self.remove_if_unwanted(&checked.subject, seq);
             }
         }
         Ok(())
+    }
+
+    /// As the leader, removes a message whose last interested consumer was deleted while it was in flight.
+    pub(super) fn remove_if_unwanted(&mut self, subject: &[u8], seq: u64) {
+        if self.rules.config.retention == RetentionPolicy::Interest
+            && !retention::is_still_wanted(self.stream, self.readers, subject, seq)
+        {
+            self.propose_removal(seq);
+        }
+    }
+
+    /// The subject under which a committed message is stored.
+    pub(super) fn stored_subject<'a>(&self, message: &Message<'a>) -> Cow<'a, [u8]> {
+        match message.stamp {
+            Some(stamp) if stamp.subject.is_empty() => Cow::Borrowed(message.subject),
+            Some(stamp) => Cow::Borrowed(stamp.subject),
+            None => self.rules.subject(message.subject, &mut shared_rng(message)),
+        }
+    }
+
+    fn apply_tick(&mut self, tick: &Message<'_>) {
+        if let Some(pipeline) = &mut self.ingest.pipeline {
+            pipeline.position.get_or_insert(tick.last_seq);
+        }
+        // A store that is ahead has later limits. What has expired comes back at a start, though.
+        if self.replayed_seq().is_none() {
+            self.follow_limits(tick);
+        }
+        self.expire(tick.time_ns);
+        let Some(replica) = self.stream.replica() else { return };
+        if self.leading().is_some_and(|leading| std::mem::take(&mut leading.is_tick_awaited)) {
+            replica.respond_to_updates(self.stream);
+        }
+        if let Some(token) = tick.digest_token().filter(|_| self.failed.is_none())
+            && let Some((digest, node)) = Digest::of(self.store).zip(replica.node())
+            && let Some((to, report)) =
+                replica.report(self.stream, token, (digest, self.sends_acks()))
+        {
+            node.post(self.posts, &to, b"", &report);
+        }
     }
 
     fn apply_gap(&mut self, gap: Gap) -> Result<(), ApplyError> {

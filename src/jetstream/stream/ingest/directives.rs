@@ -3,7 +3,7 @@
 use super::Incoming;
 use crate::base::{json, text};
 use crate::wire::headers::{self, REQUEST_INFO};
-use memchr::{memchr, memmem};
+use memchr::{memchr, memchr_iter};
 use serde::Deserialize;
 use std::borrow::Cow;
 
@@ -44,7 +44,7 @@ impl<'a> Directives<'a> {
     pub fn read(block: &'a [u8]) -> Self {
         let mut directives = Self::default();
         let mut rest = block;
-        while let Some(at) = memmem::find(rest, b"\r\n") {
+        while let Some(at) = line_end(rest) {
             rest = &rest[at + 2..];
             let Some(line) = rest.strip_prefix(b"Nats-") else { continue };
             let Some(colon) = memchr(b':', &line[..line.len().min(KEY_LEN_MAX)]) else { continue };
@@ -52,7 +52,7 @@ impl<'a> Directives<'a> {
             if slot.is_none() {
                 let value = &line[colon + 1..];
                 let value = &value[value.iter().take_while(|byte| **byte == b' ').count()..];
-                *slot = Some(&value[..memmem::find(value, b"\r\n").unwrap_or(value.len())]);
+                *slot = Some(&value[..line_end(value).unwrap_or(value.len())]);
             }
         }
         directives
@@ -102,6 +102,11 @@ impl<'a> Directives<'a> {
     }
 }
 
+/// The offset of the first CRLF. Lines are too short for a search that has to be set up.
+fn line_end(bytes: &[u8]) -> Option<usize> {
+    memchr_iter(b'\r', bytes).find(|at| bytes.get(at + 1) == Some(&b'\n'))
+}
+
 /// A header's value, unless it is missing or empty.
 pub fn given(value: Option<&[u8]>) -> Option<&[u8]> {
     value.filter(|value| !value.is_empty())
@@ -131,7 +136,8 @@ pub fn stored(block: &[u8]) -> Cow<'_, [u8]> {
     if block.is_empty() {
         return Cow::Borrowed(block);
     }
-    let has_info = memmem::find(block, REQUEST_INFO).is_some();
+    let has_info =
+        memchr_iter(REQUEST_INFO[0], block).any(|at| block[at..].starts_with(REQUEST_INFO));
     if block.starts_with(LINE) && !has_info {
         return Cow::Borrowed(block);
     }

@@ -14,34 +14,42 @@ const FOR_OTHERS: usize = 4 * HOLD;
 #[derive(Debug)]
 pub(super) struct DrainGuard {
     pub stream: Arc<Stream>,
+    /// The messages of others since a task last took over.
+    taken: usize,
     is_done: bool,
 }
 
 impl DrainGuard {
     /// For the thread that found the stream idle.
     pub fn new(stream: Arc<Stream>) -> Self {
-        Self { stream, is_done: false }
+        Self { stream, taken: 0, is_done: false }
     }
 
     /// Stores the messages that other threads left in the inbox. A task takes over if there are
-    /// many.
+    /// many. Their acks leave before the stream is released, or later ones could overtake them.
     pub fn drain(mut self, posts: &mut Posts) {
-        let mut taken = 0;
-        while let Some(buffered) = self.stream.inbox.take() {
-            if let Some(next) = self.store(&buffered, 0, posts) {
-                return self.postpone(buffered, next, posts);
-            }
-            taken += buffered.len();
-            if taken >= FOR_OTHERS {
-                return self.stream.ctx.tasks.clone().spawn(async move {
-                    let stream = self.stream.clone();
-                    service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-                        self.postpone(Queued::default(), 0, posts);
-                    });
+        if self.taken >= FOR_OTHERS {
+            self.taken = 0;
+            return self.stream.ctx.tasks.clone().spawn(async move {
+                let stream = self.stream.clone();
+                service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                    self.postpone(Queued::default(), 0, posts);
                 });
-            }
+            });
         }
-        self.is_done = true;
+        let Some(buffered) = self.stream.inbox.take() else {
+            self.is_done = true;
+            return;
+        };
+        self.taken += buffered.len();
+        self.go_on(buffered, 0, posts);
+    }
+
+    fn go_on(self, buffered: Queued, next: usize, posts: &mut Posts) {
+        match self.store(&buffered, next, posts) {
+            Some(next) => self.postpone(buffered, next, posts),
+            None => self.postpone(Queued::default(), 0, posts),
+        }
     }
 
     /// Stores messages from `next` on. If a turn runs out of time, returns the first that is left.
@@ -86,9 +94,9 @@ impl Work for Postponed {
 
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some((drain_guard, buffered, next)) = self.1.lock().take() else { return };
-        match drain_guard.store(&buffered, next, posts) {
-            Some(next) => drain_guard.postpone(buffered, next, posts),
-            None => drain_guard.drain(posts),
+        match next < buffered.len() {
+            true => drain_guard.go_on(buffered, next, posts),
+            false => drain_guard.drain(posts),
         }
     }
 }

@@ -80,10 +80,12 @@ impl Stream {
     ) -> bool {
         let mut fit = true;
         let written = self.write(|turn| {
+            // The leader has these messages, whatever the limits were here.
+            turn.doubt_limits();
+            turn.set_limits(&turn.logged_limits());
             for part in parts {
                 fit = fit && turn.store_fetched(part)?;
             }
-            turn.plan(Task::Expire, turn.now_ns);
             Ok(())
         });
         written && fit

@@ -12,6 +12,8 @@
 //! | `sourced.rs` | messages of mirrors and sources |
 //! | `pipeline.rs` | the leader's proposals in a replicated stream |
 //! | `committed.rs` | applying committed messages on every replica |
+//! | `plain.rs` | the short way for most of them |
+//! | `limits.rs` | the limits and the time by which a replica removes messages |
 //! | `undecided.rs` | which messages of an upstream leader a follower of an interest stream keeps |
 //! | `fetched.rs` | snapshot state and catch-up messages from the leader |
 //! | `rate.rs` | the rate limit |
@@ -37,8 +39,10 @@ mod drain_guard;
 mod fast;
 mod fetched;
 mod inbox;
+mod limits;
 pub mod open;
 mod pipeline;
+mod plain;
 mod rate;
 mod rules;
 mod schedules;
@@ -426,6 +430,7 @@ impl Stream {
             let Turn { is_changed, failed, .. } = turn;
             ingest.ids_held.set(store.get().ids().bytes());
             if failed.is_none() {
+                ingest.check_invariants();
                 ingest.propose_batches(self, posts);
                 ingest.time_acks(&self.ctx, always);
             }
@@ -525,6 +530,11 @@ impl IngestState {
         };
         ingest.recover(store, ctx.now_ns());
         ingest
+    }
+
+    /// Whether a publisher is in the middle of a batch.
+    pub(super) fn has_open_batch(&self) -> bool {
+        !self.atomic.0.is_empty() || !self.fast.0.is_empty()
     }
 
     /// Stops ingesting and drops open batches.

@@ -6,10 +6,11 @@
 //! order stays.
 
 use super::check::Checked;
-use super::committed::{OpenBatch, Pace};
+use super::committed::{OpenBatch, Pace, shared_rng};
 use super::counters::Counter;
 use super::directives::{Directives, given};
 use super::inbox::{QueueLimits, Queued, warn_if_over_budget};
+use super::limits::TableAge;
 use super::timers::Task;
 use super::{HOLD, Incoming, IngestState, Turn};
 use crate::base::Mono;
@@ -18,19 +19,23 @@ use crate::base::limits::{MAX_SKIPS_IN_FLIGHT, MAX_SOURCED_IN_FLIGHT};
 use crate::broker::posts::Mark;
 use crate::broker::{Posts, service};
 use crate::jetstream::errors;
-use crate::jetstream::stream::replica::entries::MESSAGE;
-use crate::jetstream::stream::replica::{Delete, Gap, Message, batch_head};
+use crate::jetstream::stream::replica::entries::{MESSAGE, MESSAGE_PACKED};
+use crate::jetstream::stream::replica::{Delete, Gap, Message, Stamp, batch_head};
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::{DiscardPolicy, RetentionPolicy, StreamConfig};
 use crate::raft::wire::{AppendEntry, Batch, EntryKind};
+use crate::store::limits::Limits;
 use crate::store::stream::{Filter, NewMessage};
 use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
 /// The size at which a new append entry is started.
 const BATCH_BYTES: usize = 256 << 10;
+/// A message above this size is compressed in the log, as upstream does, if that saves an eighth.
+const PACKED_BYTES: usize = 8 << 10;
 /// An append entry below this size keeps collecting messages until the earlier entries are stored.
 /// Many publishers with one message each then share one entry's writes and round trips.
 const GATHER_BYTES: usize = 16 << 10;
@@ -67,6 +72,9 @@ pub struct Pipeline {
     pub fast: super::fast::Committed,
     /// Messages of an interest stream on which no leader has decided.
     pub undecided: super::undecided::Undecided,
+    /// Entries were skipped since the last stamp, so the store's limits may not be the log's.
+    pub doubts_limits: bool,
+    pub plain_end: super::plain::PlainEnd,
     /// Only on the leader.
     pub leading: Option<Leading>,
     waiting: Waiting,
@@ -129,8 +137,16 @@ pub struct Leading {
     pub term: u64,
     /// The last sequence, counting messages in flight and refused ones.
     pub last_seq: u64,
+    /// The limits with which it stamps messages.
+    pub limits: Limits,
+    /// Whether it may lower them.
+    pub table_age: TableAge,
+    /// Responses to updates wait for the next tick.
+    pub is_tick_awaited: bool,
     /// Entries not yet proposed.
     batches: Vec<Batch>,
+    /// What compression has saved in the last of them. Applying it takes time for these bytes, too.
+    saved_bytes: usize,
     /// The messages in these entries, and their bytes.
     unsent: (u64, u64),
     /// The value of `last_seq` at the last proposal.
@@ -154,8 +170,8 @@ pub struct Leading {
     pub unacked: Underway,
     /// When the leader last warned of [`HIGH_LAG`].
     warned_ns: i64,
-    /// Reused to encode messages.
-    buffer: Vec<u8>,
+    /// The size of the last entry, which the next one is likely to reach.
+    batch_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -203,26 +219,45 @@ impl Leading {
         }
     }
 
-    fn push(&mut self, parts: &[&[u8]]) {
-        let open = self.batches.last_mut().filter(|batch| batch.bytes() < BATCH_BYTES);
-        if !open.is_some_and(|batch| batch.push(EntryKind::Normal, parts)) {
-            let mut batch = Batch::default();
-            let added = batch.push(EntryKind::Normal, parts);
-            assert!(added, "the first entry fits");
+    /// Adds an entry that `write` encodes. Returns its size.
+    fn push_with(&mut self, write: impl Fn(&mut Vec<u8>)) -> usize {
+        let open = self.batches.last_mut().filter(|it| it.bytes() + self.saved_bytes < BATCH_BYTES);
+        open.and_then(|batch| batch.push_with(EntryKind::Normal, &write)).unwrap_or_else(|| {
+            self.saved_bytes = 0;
+            let mut batch = Batch::with_capacity(self.batch_bytes.min(BATCH_BYTES));
+            let len = batch.push_with(EntryKind::Normal, &write).expect("the first entry fits");
             self.batches.push(batch);
-        }
+            len
+        })
+    }
+
+    fn push(&mut self, entry: &[u8]) {
+        self.push_with(|out| out.extend_from_slice(entry));
     }
 
     /// Adds a message with the next sequence. `head` is the entry's prefix.
     fn push_message(&mut self, head: &[u8], message: Message<'_>) {
-        let mut body = std::mem::take(&mut self.buffer);
-        Message { last_seq: self.last_seq, ..message }.encode(&mut body);
-        self.push(&[head, &body]);
-        self.unsent = (self.unsent.0 + 1, self.unsent.1 + (head.len() + body.len()) as u64);
+        let message = Message { last_seq: self.last_seq, ..message };
+        let is_large = message.headers.len() + message.payload.len() > PACKED_BYTES;
+        let len = if head == [MESSAGE] && is_large {
+            let mut body = Vec::with_capacity(message.payload.len() + 1024);
+            message.encode(&mut body);
+            let packed = pack(&body);
+            let (op, bytes) = packed.as_ref().map_or((MESSAGE, &body), |it| (MESSAGE_PACKED, it));
+            let len = self.push_with(|out| {
+                out.push(op);
+                out.extend_from_slice(bytes);
+            });
+            self.saved_bytes += body.len() - bytes.len();
+            len
+        } else {
+            self.push_with(|out| {
+                out.extend_from_slice(head);
+                message.encode(out);
+            })
+        };
+        self.unsent = (self.unsent.0 + 1, self.unsent.1 + len as u64);
         self.last_seq += 1;
-        body.clear();
-        body.shrink_to(16 << 10);
-        self.buffer = body;
     }
 
     /// Notes that the messages up to this one are stored, or refused.
@@ -251,7 +286,28 @@ impl Leading {
     }
 }
 
+/// An encoded message in its compressed form, if that pays. A sample tells, since large payloads are
+/// often compressed already.
+fn pack(body: &[u8]) -> Option<Vec<u8>> {
+    const SAMPLE: usize = 2 << 10;
+    let shrunk =
+        |bytes: &[u8]| Some(minlz::s2::encode(bytes)).filter(|it| it.len() < bytes.len() / 8 * 7);
+    shrunk(&body[(body.len() - SAMPLE) / 2..][..SAMPLE]).and_then(|_| shrunk(body))
+}
+
 impl IngestState {
+    /// Asserts what holds between two turns.
+    pub(super) fn check_invariants(&self) {
+        let Some(leading) = self.leading() else { return };
+        let counts = leading.bytes > 0 || leading.reply_bytes > 0 || !leading.subjects.is_empty();
+        assert_eq!(counts, !leading.in_flight.is_empty(), "only messages in flight are counted");
+        assert!(leading.ids.len() <= leading.in_flight.len(), "an id leaves with its message");
+        assert!(
+            leading.stored_seq() <= leading.last_seq,
+            "messages in flight have their sequences"
+        );
+    }
+
     fn leading(&self) -> Option<&Leading> {
         self.pipeline.as_ref()?.leading.as_ref()
     }
@@ -264,7 +320,7 @@ impl IngestState {
     /// Proposes a turn's entries, unless they wait for more; see [`GATHER_BYTES`].
     pub(super) fn propose_batches(&mut self, stream: &Stream, posts: &mut Posts) {
         let gathers = |leading: &Leading| {
-            matches!(&leading.batches[..], [open] if open.bytes() < GATHER_BYTES)
+            matches!(&leading.batches[..], [open] if open.bytes() + leading.saved_bytes < GATHER_BYTES)
                 && leading.in_flight.front().is_some_and(|one| one.last_seq < leading.proposed)
         };
         if !self.leading().is_some_and(gathers) {
@@ -274,10 +330,12 @@ impl IngestState {
 
     fn propose_all(&mut self, stream: &Stream, posts: &mut Posts) {
         let Some(pipeline) = &mut self.pipeline else { return };
-        let Some(Leading { term, batches, unsent, last_seq, proposed, .. }) = &mut pipeline.leading
+        let Some(Leading { term, batches, unsent, last_seq, proposed, batch_bytes, .. }) =
+            &mut pipeline.leading
         else {
             return;
         };
+        *batch_bytes = batches.first().map_or(*batch_bytes, Batch::bytes);
         *proposed = *last_seq;
         let (msgs, bytes) = std::mem::take(unsent);
         let accepts =
@@ -318,6 +376,15 @@ impl Stream {
         in_inbox + state.ingest.pipeline.as_ref().map_or(0, |pipeline| pipeline.waiting.messages)
     }
 
+    /// The last sequence of the log, which counts messages in flight and refused ones.
+    pub(in crate::jetstream::stream) fn logged_seq(&self) -> u64 {
+        let state = self.lock();
+        let Some(pipeline) = &state.ingest.pipeline else { return 0 };
+        let staged = pipeline.open.as_ref().map_or(0, OpenBatch::len);
+        let applied = state.store.get().last_seq().saturating_add(pipeline.refused + staged);
+        pipeline.leading.as_ref().map_or(0, |leading| leading.last_seq).max(applied)
+    }
+
     /// Shows the owner what its followers get in the system account. The owner's own account counts
     /// such traffic anyway.
     fn count_replication(&self, msgs: u64, bytes: u64) {
@@ -355,8 +422,10 @@ impl Stream {
     }
 
     /// Switches to storing messages directly. Applies the rest of the log first: another leader may
-    /// have acked those messages, and local publishers are waiting for their acks.
-    pub(in crate::jetstream::stream) fn end_replication(self: &Arc<Self>) {
+    /// have acked those messages, and local publishers are waiting for their acks. Returns whether this
+    /// server has led, and has stored all that it had proposed.
+    pub(in crate::jetstream::stream) fn end_replication(self: &Arc<Self>) -> bool {
+        let mut has_all = false;
         self.turn_outside_delivery(|turn| {
             turn.ingest.propose_all(self, turn.posts);
             let entries = self.group().map(|group| group.unapplied()).unwrap_or_default();
@@ -364,21 +433,22 @@ impl Stream {
             let first = entries.first().map(AppendEntry::index);
             let done = partial.filter(|(index, _)| first == Some(*index)).map_or(0, |it| it.1);
             turn.apply_committed(&entries, done, Pace::Whole);
-            if let Some(mut pipeline) = turn.ingest.pipeline.take() {
-                turn.take_ready(&mut pipeline.waiting);
-            }
+            has_all = turn.ingest.leading().is_some_and(|leading| leading.in_flight.is_empty());
+            let pipeline = turn.ingest.pipeline.take();
             turn.plan_as_leader();
+            pipeline.into_iter().for_each(|mut it| turn.take_ready(&mut it.waiting));
         });
+        has_all
     }
 
     /// Proposes published messages from now on, beginning with those that waited.
     pub(in crate::jetstream::stream) fn begin_leading(self: &Arc<Self>, term: u64) {
         self.turn_outside_delivery(|turn| {
-            let last_seq = turn.store.last_seq();
+            let (last_seq, limits) = (turn.store.last_seq(), turn.logged_limits());
             let Some(pipeline) = &mut turn.ingest.pipeline else { return };
             pipeline.position = Some(last_seq);
             let last_seq = last_seq + pipeline.refused;
-            pipeline.leading = Some(Leading { term, last_seq, ..Leading::default() });
+            pipeline.leading = Some(Leading { term, last_seq, limits, ..Leading::default() });
             turn.plan_as_leader();
             turn.resume_fast();
             turn.take_waiting();
@@ -435,10 +505,10 @@ impl Turn<'_> {
         self.ingest.pipeline.as_mut()?.leading.as_mut()
     }
 
-    /// Schedules the expiry and message schedule tasks, which followers leave to the leader.
+    /// Takes over the limits and the schedules, which followers leave to the leader.
     fn plan_as_leader(&mut self) {
         self.store.reset_state();
-        self.plan(Task::Expire, self.now_ns);
+        self.enforce_limits();
         self.plan_schedules();
     }
 
@@ -579,18 +649,28 @@ impl Turn<'_> {
         batch: Option<(&[u8], u64, bool)>,
     ) -> u64 {
         let by_interest = self.rules.config.retention == RetentionPolicy::Interest;
+        let Some(&Leading { last_seq, limits, .. }) = self.ingest.leading() else { return 0 };
         let message = Message {
+            last_seq,
             time_ns: checked.time_ns.unwrap_or(self.now_ns),
-            // Each replica transforms the subject itself.
+            // A replica that reads no stamps transforms the subject itself.
             subject: message.subject,
             reply,
             headers: &checked.headers,
             payload: &checked.payload,
             checked: true,
-            wanted: by_interest
-                .then(|| retention::is_wanted(self.stream, self.readers, &checked.subject)),
-            ..Message::default()
+            wanted: Some(
+                !by_interest || retention::is_wanted(self.stream, self.readers, &checked.subject),
+            ),
+            stamp: None,
         };
+        let stored_as = self.rules.subject(message.subject, &mut shared_rng(&message));
+        let stamp = Stamp {
+            limits,
+            subject: if let Cow::Owned(changed) = &stored_as { changed } else { b"" },
+            allows_rollup: self.rules.allows_rollup(),
+        };
+        let message = Message { stamp: Some(stamp), ..message };
         let bytes = self.store.size_of(&checked.new_message());
         let (stream, account, now_ns) = (self.stream, self.account, self.now_ns);
         let Some(leading) = self.leading() else { return 0 };
@@ -607,7 +687,7 @@ impl Turn<'_> {
         leading.bytes += bytes;
         // The log has the subject from before the transform.
         let longer = message.subject.len().saturating_sub(checked.subject.len());
-        let (last_seq, reply_bytes) = (leading.last_seq, reply.len() + longer);
+        let reply_bytes = reply.len() + longer;
         leading.reply_bytes += reply_bytes;
         leading.in_flight.push_back(InFlight { last_seq, bytes, reply_bytes, subject, id });
         if leading.in_flight.len() > HIGH_LAG {
@@ -620,9 +700,9 @@ impl Turn<'_> {
         self.last_seq()
     }
 
-    fn propose_entry(&mut self, entry: &[u8]) {
+    pub(super) fn propose_entry(&mut self, entry: &[u8]) {
         if let Some(leading) = self.leading() {
-            leading.push(&[entry]);
+            leading.push(entry);
         }
     }
 
@@ -635,15 +715,16 @@ impl Turn<'_> {
         if (num <= SHORT_GAP || !has_ranges) && in_flight <= MAX_SKIPS_IN_FLIGHT {
             (0..num).for_each(|_| leading.push_message(&[MESSAGE], Message::default()));
         } else {
-            leading.push(&[&Gap { first, num }.encode()]);
+            leading.push(&Gap { first, num }.encode());
             leading.last_seq += num;
         }
     }
 
     /// Proposes to remove a message.
     pub(super) fn propose_removal(&mut self, seq: u64) {
-        // All messages may go at once, so the entry leaves out the name, which only log lines use.
-        self.propose_entry(&Delete { seq, no_erase: true, ..Delete::default() }.encode());
+        if let Some(leading) = self.leading() {
+            leading.push_with(|out| Delete::encode_removal(seq, out));
+        }
     }
 
     /// The last sequence, counting messages in flight.

@@ -5,6 +5,7 @@ use crate::base::Rng;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
+use crate::store::limits::Limits;
 use crate::wire::transform::{MatchError, Transform};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,6 +17,8 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub struct Rules {
     /// The configuration.
     pub config: Arc<StreamConfig>,
+    /// Its limits. Those of a replica's store come from the log.
+    pub limits: Limits,
     /// The encoder for acks.
     pub acks: Acks,
     /// The republish transform.
@@ -31,6 +34,7 @@ impl Rules {
         let transform = config.subject_transform.as_ref();
         let republish = config.republish.as_ref();
         Self {
+            limits: Limits::of(&config),
             acks: Acks::new(&config.name, &ctx.options.load().domain),
             transform: transform.and_then(|of| compile(&of.src, &of.dest)),
             republish: republish.and_then(|of| compile(&of.src, &of.dest)),
@@ -58,6 +62,11 @@ impl Rules {
     /// Like [`Rules::checked_subject`], for a look ahead at a message that is checked later.
     pub fn subject<'a>(&self, subject: &'a [u8], rng: &mut Rng) -> Cow<'a, [u8]> {
         self.checked_subject(subject, rng).unwrap_or(Cow::Borrowed(subject))
+    }
+
+    /// Whether a message may purge others.
+    pub fn allows_rollup(&self) -> bool {
+        self.config.allow_rollup_hdrs && !self.config.deny_purge
     }
 
     /// The TTL of subject delete markers in seconds; 0 means no markers.

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Work with a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Remove expired messages.
+    /// Remove expired messages, or have the log do so.
     Expire,
     /// Publish the messages of due schedules.
     Schedules,
@@ -156,7 +156,7 @@ impl Turn<'_> {
             self.take_waiting();
         }
         if expire {
-            self.expire();
+            self.enforce_limits();
         }
         if schedules && self.sends_acks() {
             self.run_schedules();
@@ -174,10 +174,10 @@ impl Turn<'_> {
         upkeep
     }
 
-    /// Removes expired messages, and adds a delete marker where a subject becomes empty.
-    pub(super) fn expire(&mut self) {
+    /// Removes what has expired by `time_ns`, and adds a delete marker where a subject becomes empty.
+    pub(super) fn expire(&mut self, time_ns: i64) {
         self.is_changed = true;
-        match self.store.expire(self.now_ns) {
+        match self.store.expire(time_ns) {
             Ok(Some(next)) => self.plan(Task::Expire, next),
             Ok(None) => {}
             Err(e) => return self.store_failed(e),
@@ -197,7 +197,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Replicas transform the subject of every entry, also of a marker.
+    /// Replicas that read no stamps transform the subject of every entry, also of a marker.
     fn would_misplace_marker(&mut self, subject: &[u8]) -> bool {
         self.is_replicated() && *self.rules.subject(subject, &mut self.ingest.rng) != *subject
     }

@@ -7,7 +7,6 @@
 //! changed, and before it evicts.
 
 use super::Turn;
-use super::committed::shared_rng;
 use super::pipeline::Pipeline;
 use crate::jetstream::stream::replica::Message;
 use crate::jetstream::stream::{Stream, retention};
@@ -74,6 +73,11 @@ pub struct Undecided {
 }
 
 impl Undecided {
+    /// Whether all leaders so far have decided on their messages.
+    pub(super) fn is_unused(&self) -> bool {
+        self.last_seq == 0 && self.leader.gaps.is_empty()
+    }
+
     /// Forgets the gaps of a leader before `term`.
     pub(super) fn enter_term(&mut self, term: u64) {
         if self.leader.term < term {
@@ -164,7 +168,7 @@ impl Turn<'_> {
         if pipeline.undecided.last_seq == 0 || seq <= self.store.last_seq() {
             return Ok(Growth::default());
         }
-        let subject = self.rules.subject(message.subject, &mut shared_rng(message));
+        let subject = self.stored_subject(message);
         if message.wanted.is_none()
             && !self.readers.has_interest(&subject)
             && let Some(replica) = self.stream.replica()

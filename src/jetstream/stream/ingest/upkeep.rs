@@ -71,7 +71,9 @@ pub fn begin(stream: &Arc<Stream>, task: Task) {
 /// Compacts the store and writes its index. Only the rewriting of blocks waits for the disk under
 /// the stream's lock.
 fn run(stream: &Stream, task: Task) -> Result<(), StoreError> {
-    let Some(batch) = with_files(stream, FileStore::begin_sync)? else { return Ok(()) };
+    let begin =
+        if task == Task::Reclaim { FileStore::begin_sync_of_kept } else { FileStore::begin_sync };
+    let Some(batch) = with_files(stream, begin)? else { return Ok(()) };
     waited(stream, batch.run())?;
     let now_ns = stream.ctx.now_ns();
     let has_swept = with_files(stream, |store| {

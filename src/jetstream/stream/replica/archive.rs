@@ -21,7 +21,7 @@ impl Replica {
     /// # Errors
     /// If one of them does not answer.
     pub async fn archived_consumers(&self) -> io::Result<Vec<Consumer>> {
-        let node = self.node.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        let node = self.node().ok_or(io::ErrorKind::NotConnected)?;
         let (table, assignment) = (node.table(), self.assignment());
         let (account, stream) = (assignment.account(), &assignment.config.name);
         let mut archived = Vec::new();

@@ -1,176 +1,141 @@
-//! The backlogs of an interest stream's deleted consumers, until a leader has removed them.
+//! Keeps a new consumer of an interest stream from inheriting the backlog of a deleted one. Under a size
+//! limit, that would displace wanted messages.
 //!
-//! That may take long, or fall to the next leader. A consumer that is created meanwhile must not inherit
-//! the rest: under a size limit it would displace wanted messages. So a backlog is judged by the consumers
-//! at the time of the deletion.
-//!
-//! A follower may hear of that late, when other consumers have passed messages on to newer ones. So for it
-//! each consumer holds all that it can ever have needed, and any further deletion or update voids the backlog.
+//! The stream's leader removes a backlog through its log. That may take long, or fall to its successor.
+//! So the meta leader assigns the next consumer only once the stream's leader has no such work left.
 
 use super::Replica;
-use crate::base::Mono;
-use crate::base::lock::{Mutex, Rank};
-use crate::broker::service;
-use crate::ds::generic_sublist::GenericSublist;
-use crate::jetstream::stream::readers::filters;
-use crate::jetstream::stream::{Stream, StreamConsumer, retention};
-use crate::model::ConsumerConfig;
-use crate::store::stream::{Filter, StoredMessage};
-use crate::wire::subject;
-use std::ops::Range;
+use super::questions::info_subject;
+use crate::base::json;
+use crate::jetstream::common::questions::Question;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::group::Node;
+use crate::jetstream::plan::assignment::StreamAssignment;
+use crate::jetstream::stream::{Stream, retention};
+use crate::raft::core::{HEARTBEAT, LOST_QUORUM};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// After this time, a follower relies on a leader having removed a backlog.
-const KEPT_FOR: Duration = Duration::from_secs(60);
-/// The most messages that are read per hold of the stream's lock.
-const BATCH_MAX: usize = 256;
+/// How long a creation waits. A leader that is silent for so long has lost its majority.
+const TIMEOUT: Duration = LOST_QUORUM.saturating_add(HEARTBEAT);
+/// The time after which a question is repeated, since the stream may be between two leaders. A leader
+/// waits as long for each step of its answer.
+const REPEAT: Duration = Duration::from_millis(250);
 
-/// The backlog that a replica remembers, and since when.
+/// The scans for messages that no consumer needs, as far as a backlog may depend on them.
+#[derive(Debug, Default)]
+pub(super) struct Scans {
+    /// One is due. It removes the messages from here on, even if no consumer is left.
+    due_from: Option<u64>,
+    running: usize,
+}
+
+/// A scan that was due. It runs until this is dropped.
 #[derive(Debug)]
-pub(super) struct Remembered(Mutex<Option<(Backlog, Mono)>>);
+pub struct Scan {
+    replica: Arc<Replica>,
+    /// The lowest sequence that [`Replica::decide_later_from`] got.
+    pub from: u64,
+}
 
-impl Default for Remembered {
-    fn default() -> Self {
-        Self(Mutex::new(Rank::Leaf, None))
+impl Drop for Scan {
+    fn drop(&mut self) {
+        self.replica.state.lock().scans.running -= 1;
+        self.replica.changes().announce();
     }
 }
 
-/// The messages that a consumer had until its deletion.
-#[derive(Debug)]
-pub struct Backlog {
-    /// These cover its subjects.
-    filters: Vec<Vec<u8>>,
-    seqs: Range<u64>,
-    /// The other consumers.
-    others: Vec<(Arc<ConsumerConfig>, Hold)>,
+/// Asks a stream's leader whether it has removed the backlogs of all consumers that were deleted up to
+/// this index of the meta log. It is sent as an info request, so that other leaders answer at once.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct BacklogQuestion {
+    deleted_until: u64,
 }
 
-/// Which messages of its subjects a consumer keeps: those from this time and sequence on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Hold {
-    time_ns: i64,
-    seq: u64,
+#[derive(Debug, Serialize, Deserialize)]
+struct BacklogAnswer {
+    is_removing: bool,
 }
 
-impl Hold {
-    fn covers(&self, time_ns: i64, seq: u64) -> bool {
-        self.time_ns <= time_ns && self.seq <= seq
+/// On the meta leader, waits until a stream has no backlog of a deleted consumer. A stream whose leader
+/// does not answer gets its consumer all the same.
+///
+/// # Errors
+/// If its leader is still removing one.
+pub async fn await_removal(node: Arc<Node>, stream: Arc<StreamAssignment>) -> Result<(), ApiError> {
+    let deleted_until = node.meta_group().map_or(0, |meta| meta.status().last.1);
+    let (question, clock) =
+        (json::compact(&BacklogQuestion { deleted_until }), node.ctx.hub.env.clock());
+    let mut answers = node.subscribe_replies(node.inbox("R"));
+    let (end, mut outcome) = (clock.now().after(TIMEOUT), Ok(()));
+    while clock.now() < end && !node.ctx.tasks.is_cancelled() {
+        node.send(info_subject(&stream).as_bytes(), answers.subject(), &question);
+        if let Some(answer) = answers.next(REPEAT).await {
+            match json::from_slice_exactly(&answer.payload) {
+                Ok(BacklogAnswer { is_removing: true }) => outcome = Err(errors::CLUSTER_NOT_AVAIL),
+                _ => return Ok(()),
+            }
+        }
     }
+    outcome
 }
 
 impl Replica {
-    /// Remembers a backlog, in case this replica leads soon.
-    pub fn remember_backlog(&self, mut backlog: Backlog, now: Mono) {
-        backlog.others.iter_mut().for_each(|(_, hold)| hold.seq = 0);
-        *self.backlog.0.lock() = Some((backlog, now));
+    /// Has the messages from `seq` on checked for interest, once this replica leads and knows all consumers.
+    pub fn decide_later_from(self: &Arc<Self>, seq: u64) {
+        let mut state = self.state.lock();
+        state.scans.due_from = Some(state.scans.due_from.map_or(seq, |from| from.min(seq)));
+        drop(state);
+        self.enforce_retention_soon();
     }
 
-    /// To be called before any change of the consumers but a creation.
-    pub fn forget_backlog(&self) {
-        *self.backlog.0.lock() = None;
+    /// Begins the scan that is due, if any.
+    pub fn begin_due_scan(self: &Arc<Self>) -> Option<Scan> {
+        let scans = &mut self.state.lock().scans;
+        let from = scans.due_from.take()?;
+        scans.running += 1;
+        Some(Scan { replica: self.clone(), from })
     }
 
-    /// As a leader that knows all consumers, removes the remembered backlog. Blocks.
-    pub fn remove_remembered_backlog(&self, stream: &Arc<Stream>) {
-        let Some(node) = self.node().filter(|_| self.backlog.0.lock().is_some()) else { return };
-        let since_creation = |consumer: Arc<dyn StreamConsumer>| {
-            let assigned =
-                node.consumer(self.assignment().account(), &stream.name, consumer.name());
-            (
-                consumer.config(),
-                Hold { time_ns: assigned.map_or(i64::MIN, |it| it.created.unix_ns()), seq: 0 },
-            )
-        };
-        // First, so that a change in between has made this replica forget.
-        let present: Vec<_> = stream.all_attached().into_iter().map(since_creation).collect();
-        let Some((mut backlog, since)) = self.backlog.0.lock().take() else { return };
-        if stream.ctx.hub.env.clock().now().since(since) < KEPT_FOR {
-            backlog.others.extend(present);
-            backlog.remove_in_background(stream);
-        }
-    }
-}
-
-impl Backlog {
-    /// The messages of `filters` within `seqs`, if there are any. All other consumers must be open. Blocks.
-    pub fn find(stream: &Stream, filters: &[&[u8]], seqs: Range<u64>) -> Option<Self> {
-        let mut message = StoredMessage::default();
-        let has_any = |filter: &&&[u8]| {
-            let mut state = stream.lock();
-            state.store.get_mut().load_next(Filter::of(filter), seqs.start, &mut message).is_ok()
-        };
-        let filters: Vec<_> = filters.iter().filter(has_any).map(|it| it.to_vec()).collect();
-        let unacknowledged = |other: Arc<dyn StreamConsumer>| {
-            (other.config(), Hold { time_ns: i64::MIN, seq: other.in_progress().start })
-        };
-        let others = || stream.all_attached().into_iter().map(unacknowledged).collect();
-        (!filters.is_empty()).then(|| Self { filters, seqs, others: others() })
-    }
-
-    /// Removes the messages that no other consumer holds, while this server leads.
-    pub fn remove_in_background(self, stream: &Arc<Stream>) {
-        let term = |stream: &Stream| stream.group().map(|group| group.term());
-        let (own, began_in) = (stream.clone(), term(stream));
-        stream.spawn_blocking(move || {
-            self.remove(&own, || {
-                own.leads() && term(&own) == began_in && retention::drops_unwanted(&own)
-            });
+    /// As the leader, answers once it knows. While it lacks consumers it cannot tell.
+    pub(super) fn answer_backlog_question(
+        self: Arc<Self>,
+        stream: Arc<Stream>,
+        node: Arc<Node>,
+        (asked, question): (BacklogQuestion, Question),
+        to: Vec<u8>,
+    ) {
+        node.ctx.tasks.clone().spawn_blocking_task(async move {
+            if let Some(is_removing) = self.is_removing(&stream, &node, asked.deleted_until).await {
+                node.send(&to, b"", &json::compact(&BacklogAnswer { is_removing }));
+            }
+            drop(question);
         });
     }
 
-    fn remove(&self, stream: &Arc<Stream>, goes_on: impl Fn() -> bool) {
-        let mut holds = GenericSublist::<Hold>::new();
-        for (config, hold) in &self.others {
-            for filter in filters(config) {
-                let is_covered =
-                    holds.first_of(filter).is_some_and(|it| it.covers(hold.time_ns, hold.seq));
-                if !is_covered && holds.insert(filter, *hold).is_err() {
-                    return;
-                }
-            }
+    /// Whether the removal of a backlog is under way; `None` if this replica cannot tell. Blocks.
+    async fn is_removing(&self, stream: &Arc<Stream>, node: &Node, index: u64) -> Option<bool> {
+        node.await_applied(index, REPEAT, self.changes(), || self.leads()).await;
+        (self.leads() && node.has_applied(index)).then_some(())?;
+        let comes_true = async |holds: &(dyn Fn() -> bool + Sync)| {
+            self.wait_until(Some(REPEAT), || !self.leads() || holds()).await && self.leads()
+        };
+        let has_scanned = || {
+            let scans = &self.state.lock().scans;
+            scans.due_from.is_none() && scans.running == 0
+        };
+        let may_have_backlog = retention::drops_unwanted(stream) && stream.state().messages > 0;
+        if may_have_backlog && !comes_true(&has_scanned).await {
+            return (self.state.lock().scans.running > 0).then_some(true);
         }
-        for filter in &self.filters {
-            let takes_all = |config: &ConsumerConfig| {
-                filters(config).any(|own| subject::strict_subset_match(filter, own))
-            };
-            let wider = self
-                .others
-                .iter()
-                .filter(|(config, hold)| hold.time_ns == i64::MIN && takes_all(config));
-            let mut rest =
-                self.seqs.start..wider.fold(self.seqs.end, |end, (_, it)| end.min(it.seq));
-            while !rest.is_empty() && goes_on() {
-                let gone = next_unheld(stream, Filter::of(filter), &mut rest, &holds);
-                service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-                    stream.remove_done(&gone, posts)
-                });
-            }
+        let Some(group) = self.group() else { return Some(false) };
+        // A successor would judge what is not committed by the new consumer.
+        stream.propose_gathered();
+        let before = group.status();
+        if comes_true(&|| group.status().applied >= before.last.1).await {
+            return Some(false);
         }
+        (self.leads() && group.status().applied > before.applied).then_some(true)
     }
-}
-
-/// Takes a batch of messages off `rest`, and returns those that nobody keeps.
-fn next_unheld(
-    stream: &Stream,
-    filter: Filter<'_>,
-    rest: &mut Range<u64>,
-    holds: &GenericSublist<Hold>,
-) -> Vec<u64> {
-    let (mut state, mut message, mut unheld) =
-        (stream.lock(), StoredMessage::default(), Vec::new());
-    for _ in 0..BATCH_MAX {
-        let found = state.store.get_mut().load_next(filter, rest.start, &mut message);
-        if found.is_err() || message.seq >= rest.end {
-            rest.start = rest.end;
-            break;
-        }
-        rest.start = message.seq + 1;
-        let mut is_held = false;
-        holds.for_each_match(message.subject(), |hold| {
-            is_held |= hold.covers(message.time_ns, message.seq)
-        });
-        unheld.extend((!is_held).then_some(message.seq));
-    }
-    unheld
 }

@@ -90,14 +90,9 @@ fn is_readable(part: &[u8]) -> bool {
 
 impl Replica {
     pub(super) fn warn(&self, problem: &str) {
-        if let Some(stream) = self.stream.upgrade() {
-            let (account_name, name) = (self.assignment().account().to_owned(), &stream.name);
-            stream
-                .ctx
-                .hub
-                .log
-                .warn(format_args!("Catchup for stream '{account_name} > {name}': {problem}"));
-        }
+        let (assignment, log) = (self.assignment(), &self.ctx.hub.log);
+        let (account_name, name) = (assignment.account(), &assignment.config.name);
+        log.warn(format_args!("Catchup for stream '{account_name} > {name}': {problem}"));
     }
 
     /// Whether this replica lacks messages that it has to fetch from the leader.
@@ -107,7 +102,7 @@ impl Replica {
 
     /// Applies the snapshot at `index`, catching up if needed. Returns whether it succeeded.
     /// Blocks.
-    pub(super) async fn restore(
+    pub(super) async fn follow_snapshot(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -142,6 +137,7 @@ impl Replica {
         let goes_on = || self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled();
         let clock = stream.ctx.hub.env.clock();
         self.lifecycle.apply_for(group, Transition::BeginCatchUp);
+        self.doubt_messages();
         self.update_direct_subscriptions();
         // Only another server can supply the messages, so this one must not lead.
         if !is_complete() && goes_on() {
@@ -170,7 +166,12 @@ impl Replica {
             if group.leader().is_none_or(|leader| leader == status.id) {
                 let others: Vec<_> = status.peers.iter().filter(|it| it.id != status.id).collect();
                 if others.is_empty() || clock.now().since(began) < ASKS_FOLLOWERS_AFTER {
-                    clock.sleep(POLL).await;
+                    // An election, or a commit after which it can step down.
+                    let is_changed = || {
+                        let now = group.status();
+                        (now.leader, now.commit) != (status.leader, status.commit) || !goes_on()
+                    };
+                    self.wait_until(Some(PAUSE), is_changed).await;
                     continue;
                 }
                 source = others[turns.next().unwrap_or(0) % others.len()].id.to_string();
@@ -193,11 +194,9 @@ impl Replica {
             let store = |parts: &[&[u8]]| self.store_parts(stream, group, &request, parts);
             if let Err(Failure { problem, pause }) = self.fetch(group, &request, store).await {
                 self.warn(&format!("will retry: {problem}"));
-                let until = clock.now().after(pause);
                 clock.sleep(PAUSE).await;
-                while clock.now() < until && leadership(group) == asked && goes_on() {
-                    clock.sleep(POLL).await;
-                }
+                let is_changed = || leadership(group) != asked || !goes_on();
+                self.wait_until(Some(pause.saturating_sub(PAUSE)), is_changed).await;
             }
         }
         sync_full_blocks(false);
@@ -213,6 +212,7 @@ impl Replica {
         let (assignment, log) = (self.assignment(), &stream.ctx.hub.log);
         let (account_name, name) = (assignment.account(), &stream.name);
         log.info(format_args!("Catchup for stream '{account_name} > {name}' complete"));
+        self.compare_again();
         self.update_direct_subscriptions();
         true
     }
@@ -247,7 +247,7 @@ impl Replica {
         request: &SyncRequest,
         mut take: impl FnMut(&[&[u8]]) -> Progress,
     ) -> Result<(), Failure> {
-        let node = self.node.upgrade().ok_or("JetStream has stopped")?;
+        let node = self.node().ok_or("JetStream has stopped")?;
         let (inbox, clock) = (node.inbox("R"), node.ctx.hub.env.clock());
         let mut received = node.subscribe_replies(inbox);
         let asked = leadership(group);

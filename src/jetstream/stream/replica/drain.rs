@@ -8,7 +8,8 @@ impl Replica {
     pub(super) async fn drain_messages(&self, hand_over: &HandOver) -> Option<()> {
         let stream = self.stream.upgrade()?;
         let account = stream.account.upgrade()?.account.clone();
-        let lock = || Some(self.leading.lock()).filter(|_| self.lifecycle.leads_until(hand_over));
+        let lock = || Some(self.hold_role()).filter(|_| self.lifecycle.leads_until(hand_over));
+        hand_over.hold(&account, &stream.config().subjects).await;
         {
             let _leading = lock()?;
             stream.endpoint().subs().iter().for_each(|sub| account.sublist.withdraw(sub));

@@ -1,24 +1,33 @@
 //! The log entries of a stream's group, byte-compatible with upstream.
 
-use crate::base::codec::{Cursor, put_uvarint};
+use crate::base::codec::{Cursor, put_bytes, put_uvarint};
 use crate::base::json;
 use crate::jetstream::common::requester::Requester;
+use crate::store::limits::Limits;
 use serde::{Deserialize, Serialize};
 
 /// Op codes: the first byte of an entry.
 pub const MESSAGE: u8 = 4;
 const PURGE: u8 = 5;
 const DELETE: u8 = 6;
-const MESSAGE_PACKED: u8 = 14;
+pub const MESSAGE_PACKED: u8 = 14;
 const GAP: u8 = 15;
 const IN_BATCH: u8 = 16;
 const ENDS_BATCH: u8 = 17;
 
 /// Message flags that only this implementation sets. Upstream ignores them: it reads only the
 /// lowest bit, which does not affect what is stored.
+const ALLOWS_ROLLUP: u64 = 1 << 16;
+/// The limits and the subject of a [`Stamp`] follow the flags.
+const STAMPED: u64 = 1 << 17;
 const CHECKED: u64 = 1 << 18;
 const WANTED: u64 = 1 << 19;
 const UNWANTED: u64 = 1 << 20;
+
+/// Other servers take a tick for a request of flow control, which stores nothing.
+const TICK_REPLY: &[u8] = b"$JS.FC.tick";
+/// Its headers are this, a token if it asks for digests, and the end.
+const TICK_HEADERS: (&[u8], &[u8]) = (b"NATS/1.0 100 Tick", b"\r\n\r\n");
 
 /// The maximum size of a message after decompression.
 const UNPACKED_MAX: usize = 128 << 20;
@@ -43,6 +52,19 @@ pub struct Message<'a> {
     /// Whether a consumer has interest, if the leader decided that for all replicas. Replicas learn
     /// of new consumers at different times.
     pub wanted: Option<bool>,
+    /// How it is stored; without a stamp, by each replica's own configuration.
+    pub stamp: Option<Stamp<'a>>,
+}
+
+/// All of the leader's configuration that decides what a message does to a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stamp<'a> {
+    /// The store's limits from this message on.
+    pub limits: Limits,
+    /// Its subject after the stream's transform; empty if that leaves it as it is.
+    pub subject: &'a [u8],
+    /// Whether its headers may purge other messages.
+    pub allows_rollup: bool,
 }
 
 impl<'a> Message<'a> {
@@ -58,13 +80,56 @@ impl<'a> Message<'a> {
         let len = u32::try_from(self.payload.len()).unwrap_or(u32::MAX);
         out.extend_from_slice(&len.to_le_bytes());
         out.extend_from_slice(&self.payload[..len as usize]);
-        let wanted = self.wanted.map_or(0, |wanted| if wanted { WANTED } else { UNWANTED });
-        put_uvarint(out, wanted | if self.checked { CHECKED } else { 0 });
+        self.encode_end(out);
     }
 
-    /// Reads a message; `None` if it is cut short.
-    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let mut cursor = Cursor::new(bytes);
+    /// What follows the payload of a message that is checked, wanted and has this stamp.
+    pub(in crate::jetstream::stream) fn plain_end(stamp: Stamp<'a>) -> Vec<u8> {
+        let mut end = Vec::new();
+        Self { checked: true, wanted: Some(true), stamp: Some(stamp), ..Self::default() }
+            .encode_end(&mut end);
+        end
+    }
+
+    /// Reads the message of an entry with this [end](Message::plain_end), but leaves out what that says.
+    #[inline]
+    pub(in crate::jetstream::stream) fn decode_plain(entry: &'a [u8], end: &[u8]) -> Option<Self> {
+        let mut cursor = Cursor::new(entry.strip_prefix(&[MESSAGE])?);
+        Self::decode_parts(&mut cursor).filter(|it| cursor.rest() == end && !it.subject.is_empty())
+    }
+
+    fn encode_end(&self, out: &mut Vec<u8>) {
+        let wanted = self.wanted.map_or(0, |wanted| if wanted { WANTED } else { UNWANTED });
+        let flags = wanted | if self.checked { CHECKED } else { 0 };
+        let Some(stamp) = &self.stamp else { return put_uvarint(out, flags) };
+        put_uvarint(out, flags | STAMPED | if stamp.allows_rollup { ALLOWS_ROLLUP } else { 0 });
+        stamp.limits.encode(out);
+        put_bytes(out, stamp.subject);
+    }
+
+    /// The entry of a tick: a stamp without a message. What has expired by its time is removed.
+    pub(in crate::jetstream::stream) fn encode_tick(
+        last_seq: u64,
+        time_ns: i64,
+        limits: Limits,
+        digest_token: &[u8],
+    ) -> Vec<u8> {
+        let (mut entry, stamp) = (vec![MESSAGE], Some(Stamp { limits, ..Stamp::default() }));
+        let headers = [TICK_HEADERS.0, digest_token, TICK_HEADERS.1].concat();
+        let tick = Message { last_seq, time_ns, reply: TICK_REPLY, stamp, ..Message::default() };
+        Message { headers: &headers, ..tick }.encode(&mut entry);
+        entry
+    }
+
+    /// Names the inbox to which each replica sends its digest after this tick.
+    pub(in crate::jetstream::stream) fn digest_token(&self) -> Option<&'a [u8]> {
+        let token = self.headers.strip_prefix(TICK_HEADERS.0)?.strip_suffix(TICK_HEADERS.1)?;
+        (!token.is_empty()).then_some(token)
+    }
+
+    /// Reads up to the end of the payload.
+    #[inline]
+    fn decode_parts(cursor: &mut Cursor<'a>) -> Option<Self> {
         let (last_seq, time_ns) = (cursor.u64()?, cursor.u64()? as i64);
         let mut part = || {
             let len = cursor.u16()?;
@@ -73,10 +138,25 @@ impl<'a> Message<'a> {
         let (subject, reply, headers) = (part()?, part()?, part()?);
         let len = usize::try_from(cursor.u32()?).ok()?;
         let payload = cursor.bytes(len)?;
+        Some(Self { last_seq, time_ns, subject, reply, headers, payload, ..Self::default() })
+    }
+
+    /// Reads a message; `None` if it is cut short.
+    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let mut cursor = Cursor::new(bytes);
+        let parts = Self::decode_parts(&mut cursor)?;
         let flags = cursor.uvarint().unwrap_or(0);
         let wanted = (flags & (WANTED | UNWANTED) != 0).then_some(flags & WANTED != 0);
         let checked = flags & CHECKED != 0;
-        Some(Self { last_seq, time_ns, subject, reply, headers, payload, checked, wanted })
+        let stamp = match flags & STAMPED {
+            0 => None,
+            _ => Some(Stamp {
+                limits: Limits::decode(&mut cursor)?,
+                subject: cursor.prefixed()?,
+                allows_rollup: flags & ALLOWS_ROLLUP != 0,
+            }),
+        };
+        Some(Self { checked, wanted, stamp, ..parts })
     }
 
     /// Whether this is a placeholder for a skipped sequence.
@@ -180,6 +260,11 @@ impl<'a> Body<'a> {
             .then_some(Self { is_packed: op == MESSAGE_PACKED, bytes })
     }
 
+    /// Whether it is compressed.
+    pub(in crate::jetstream::stream) fn is_packed(&self) -> bool {
+        self.is_packed
+    }
+
     /// Decodes the message, decompressing it into `buffer` if necessary.
     pub fn message<'b>(&self, buffer: &'b mut Vec<u8>) -> Option<Message<'b>>
     where
@@ -211,7 +296,9 @@ impl<'a> Entry<'a> {
                 Self::Batched(id, seq, op == ENDS_BATCH, Body::new(*inner, body)?)
             }
             PURGE => Self::Purge(Box::new(json::from_slice(rest).ok()?)),
-            DELETE => Self::Delete(Box::new(json::from_slice(rest).ok()?)),
+            DELETE => Self::Delete(Box::new(
+                Delete::decode_removal(rest).or_else(|| json::from_slice(rest).ok())?,
+            )),
             GAP => Self::Gap(json::from_slice(rest).ok()?),
             _ => return None,
         })
@@ -237,6 +324,25 @@ impl Delete {
     pub fn encode(&self) -> Vec<u8> {
         with_op(DELETE, &json::compact(self))
     }
+
+    /// The text around the sequence of a removal by retention. A work queue has one for each message, so it
+    /// leaves out the name, which only log lines use, and takes no JSON codec.
+    const REMOVAL: (&[u8], &[u8]) =
+        (br#"{"stream":"","seq":"#, br#","no_erase":true,"subject":"","reply":""}"#);
+
+    /// Appends the entry that removes a message without a request.
+    pub(in crate::jetstream::stream) fn encode_removal(seq: u64, out: &mut Vec<u8>) {
+        let mut digits = itoa::Buffer::new();
+        for part in [&[DELETE], Self::REMOVAL.0, digits.format(seq).as_bytes(), Self::REMOVAL.1] {
+            out.extend_from_slice(part);
+        }
+    }
+
+    fn decode_removal(text: &[u8]) -> Option<Self> {
+        let digits = text.strip_prefix(Self::REMOVAL.0)?.strip_suffix(Self::REMOVAL.1)?;
+        let seq = crate::base::text::parse_u64(digits).filter(|_| !digits.starts_with(b"0"))?;
+        Some(Self { seq, no_erase: true, ..Self::default() })
+    }
 }
 
 impl Gap {
@@ -261,6 +367,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_removal_is_the_json_of_its_deletion() {
+        for seq in [0, 1, 4711, u64::MAX] {
+            let mut entry = Vec::new();
+            Delete::encode_removal(seq, &mut entry);
+            assert_eq!(entry, Delete { seq, no_erase: true, ..Delete::default() }.encode());
+            let Some(Entry::Delete(read)) = Entry::decode(&entry) else { panic!("{seq}") };
+            assert_eq!(read.encode(), entry);
+        }
+    }
+
+    #[test]
     fn entries_are_read_as_they_were_written() {
         let message = Message {
             last_seq: 6,
@@ -271,6 +388,11 @@ mod tests {
             payload: &[3; 9000],
             checked: true,
             wanted: Some(false),
+            stamp: Some(Stamp {
+                limits: Limits { max_msgs: -1, max_age_ns: 1 << 40, ..Limits::default() },
+                subject: b"c",
+                allows_rollup: true,
+            }),
         };
         let mut body = Vec::new();
         message.encode(&mut body);

@@ -109,7 +109,7 @@ impl Replica {
     /// already.
     pub fn catch_up_lag(&self, peer: PeerId, now: Mono) -> u64 {
         let counts = |feed: &&Feed| feed.expires.is_none_or(|at| now < at);
-        self.feeds.lock().get(&peer.to_string()).filter(counts).map_or(0, |feed| feed.lag)
+        self.state.lock().feeds.get(&peer.to_string()).filter(counts).map_or(0, |feed| feed.lag)
     }
 
     /// Answers a request for messages. Blocks.
@@ -118,27 +118,23 @@ impl Replica {
         let (Some(stream), Some(group)) = (self.stream.upgrade(), self.group()) else { return };
         let lag = request.last_seq.saturating_sub(request.first_seq.saturating_sub(1));
         // A follower may ask for what the term's first entry names before its leader has taken office.
-        while group.status().is_leader
-            && matches!(self.state(), ReplicaState::Joining | ReplicaState::Following)
-            && self.lifecycle.has(&group)
-            && !stream.ctx.tasks.is_cancelled()
-        {
-            stream.ctx.hub.env.clock().sleep(POLL).await;
-        }
+        let takes_office = || {
+            group.status().is_leader
+                && matches!(self.state(), ReplicaState::Joining | ReplicaState::Following)
+                && self.lifecycle.has(&group)
+        };
+        self.wait_until(None, || !takes_office()).await;
         if !self.serves(&stream, &request) {
             return;
         }
-        self.feeds
-            .lock()
-            .insert(request.peer.clone(), Feed { to: to.to_vec(), lag, expires: None });
+        let feed = Feed { to: to.to_vec(), lag, expires: None };
+        self.state.lock().feeds.insert(request.peer.clone(), feed);
         // A follower may apply an entry before its leader does, or before a new leader knows that it
         // is committed. Waiting for an entry that is not in the log might never end.
         let status = group.status();
         let is_logged = request.min_applied <= status.last.1;
         let needed = if is_logged { request.min_applied } else { status.commit };
-        while group.status().applied < needed && self.leads() {
-            stream.ctx.hub.env.clock().sleep(POLL).await;
-        }
+        self.wait_until(None, || group.status().applied >= needed || !self.leads()).await;
         if stream.state().last_seq < request.last_seq {
             // Sending a gap instead would lose messages that another replica may have.
             self.warn(&format!("sequence {} is not here, stepping down", request.last_seq));
@@ -149,7 +145,9 @@ impl Replica {
         // A peer asks its leader again, but need not return to another replica.
         let wait = if request.source.is_empty() { 2 * LONG_PAUSE } else { Duration::ZERO };
         let expires = stream.ctx.hub.env.clock().now().after(wait);
-        if let Some(feed) = self.feeds.lock().get_mut(&request.peer).filter(|feed| feed.to == to) {
+        if let Some(feed) =
+            self.state.lock().feeds.get_mut(&request.peer).filter(|feed| feed.to == to)
+        {
             feed.expires = Some(expires);
         }
     }
@@ -177,7 +175,7 @@ impl Replica {
         request: &SyncRequest,
         to: &[u8],
     ) -> Result<(), String> {
-        let Some(node) = self.node.upgrade() else { return Ok(()) };
+        let Some(node) = self.node() else { return Ok(()) };
         let (inbox, clock) = (node.inbox("ACK"), stream.ctx.hub.env.clock());
         let mut acks = node.subscribe_replies(format!("{inbox}.*"));
         let mut window = Window::new(&node, !request.batch_acks);
@@ -205,7 +203,7 @@ impl Replica {
             // asks again.
             let first = window.parts.front().filter(|_| !is_stalled || next <= last);
             let lag = (last + 1).saturating_sub(first.map_or(next, |(seq, _)| *seq));
-            match self.feeds.lock().get_mut(&request.peer) {
+            match self.state.lock().feeds.get_mut(&request.peer) {
                 Some(feed) if feed.to == to => feed.lag = lag,
                 _ => break,
             }
@@ -246,7 +244,7 @@ impl Replica {
         let mut is_over = false;
         while !is_over {
             let seq = stream.part(next, last, &mut found, &mut part)?;
-            self.only_copy.lock().note_sent(seq);
+            self.state.lock().only_copy.note_sent(seq);
             window.sent(seq, part.len(), now);
             next = seq + 1;
             is_over = next > last || window.bytes >= end || !window.has_room(now);

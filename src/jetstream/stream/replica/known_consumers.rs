@@ -17,7 +17,6 @@ use crate::store::file::hash::KeyedHash;
 use crate::store::stream::Filter;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// An announcement is first repeated after this time, since the stream may be between two leaders.
@@ -47,16 +46,34 @@ struct Version {
     filters_hash: u64,
 }
 
+/// How recent the table has to be before a replica drops a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct AwaitedTable {
+    /// Its lease has to reach this time.
+    time: Mono,
+    /// It has to have the meta log up to here.
+    index: u64,
+    /// The group's commit index before the last [`Replica::update_table`] under this leader, or 0.
+    pub covers: u64,
+}
+
 impl Replica {
     /// Drops no message until the table's lease reaches `time`.
     pub(super) fn await_table_of(&self, time: Mono) {
-        self.awaited_table_time.fetch_max(time.0, Ordering::Relaxed);
+        let awaited = &mut self.state.lock().awaited_table;
+        awaited.time = awaited.time.max(time);
+    }
+
+    /// Drops no message until the table has the meta log up to `index`.
+    fn await_table_up_to(&self, index: u64) {
+        let awaited = &mut self.state.lock().awaited_table;
+        awaited.index = awaited.index.max(index);
     }
 
     /// Whether the stream's entry at `index` has to wait for [`Replica::update_table`]. After a wait in
     /// vain, none does until the table has caught up.
     pub fn must_update_table(&self, index: u64) -> bool {
-        let covered = self.table_covers.load(Ordering::Relaxed);
+        let covered = self.state.lock().awaited_table.covers;
         index > covered && (covered == 0 || !self.may_miss_consumers())
     }
 
@@ -68,15 +85,15 @@ impl Replica {
             if let Some(index) = node.meta_read_index().await {
                 // With a limit, keeping all messages meanwhile is not safe either.
                 let wait = if retention::has_size_limit(stream) { LOST_QUORUM } else { TABLE_WAIT };
-                node.await_applied(index, wait, || self.lifecycle.has(group)).await;
+                node.await_applied(index, wait, self.changes(), || self.lifecycle.has(group)).await;
                 // An index that is not committed may never be reached.
                 let committed = node.meta_group().map_or(0, |meta| meta.status().commit);
-                self.awaited_meta_index.fetch_max(index.min(committed), Ordering::Relaxed);
+                self.await_table_up_to(index.min(committed));
             } else {
                 self.await_table_of(node.ctx.hub.env.clock().now());
             }
         }
-        self.table_covers.store(commit, Ordering::Relaxed);
+        self.state.lock().awaited_table.covers = commit;
     }
 
     /// The announcement of a consumer that runs here. Blocks.
@@ -115,10 +132,10 @@ impl Replica {
         let is_known =
             self.version_in_force(&announcement.consumer).as_ref() == Some(&announcement.version);
         let awaited = if is_known { 0 } else { announcement.meta_index };
-        self.awaited_meta_index.fetch_max(awaited, Ordering::Relaxed);
+        self.await_table_up_to(awaited);
         node.ctx.tasks.clone().spawn_abortable(async move {
             let is_heard = if self.leads() {
-                node.await_applied(awaited, TABLE_WAIT, || self.leads()).await;
+                node.await_applied(awaited, TABLE_WAIT, self.changes(), || self.leads()).await;
                 true
             } else if std::mem::take(&mut announcement.relay) {
                 let mut answers =
@@ -148,26 +165,14 @@ impl Replica {
 
     /// Whether the other replicas may have consumers that this server has not heard of.
     pub fn may_miss_consumers(&self) -> bool {
-        let time = Mono(self.awaited_table_time.load(Ordering::Relaxed));
-        let index = self.awaited_meta_index.load(Ordering::Relaxed);
+        let AwaitedTable { time, index, .. } = self.state.lock().awaited_table;
         self.lifecycle.is_replicated()
             && self.node().is_some_and(|node| !node.has_table_of(time) || !node.has_applied(index))
     }
 
-    /// Has the messages from `seq` on checked for interest once all consumers are known.
-    pub fn decide_later_from(self: &Arc<Self>, seq: u64) {
-        self.undecided_from.fetch_min(seq, Ordering::Relaxed);
-        self.enforce_retention_soon();
-    }
-
-    /// Takes the lowest sequence that [`Replica::decide_later_from`] got.
-    pub fn take_undecided(&self) -> Option<u64> {
-        Some(self.undecided_from.swap(u64::MAX, Ordering::Relaxed)).filter(|seq| *seq != u64::MAX)
-    }
-
     /// Whether a consumer of this subject is assigned. It may not be open on this server yet.
     pub fn has_consumer_for(&self, subject: &[u8]) -> bool {
-        let (Some(node), assignment) = (self.node.upgrade(), self.assignment.load()) else {
+        let (Some(node), assignment) = (self.node(), self.assignment.load()) else {
             return true;
         };
         let table = node.table();

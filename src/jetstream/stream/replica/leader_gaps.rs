@@ -4,7 +4,8 @@
 //! which also sends all messages.
 
 use super::catch_up::{POLL, Progress, SyncRequest, leadership};
-use super::{AGAIN, Entry, Gap, Replica};
+use super::state::SOON;
+use super::{Entry, Gap, Replica};
 use crate::base::json;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::Stream;
@@ -119,7 +120,7 @@ impl Replica {
         read: impl Fn(&str, &[u8]) -> Option<T>,
     ) -> Option<T> {
         let (node, asked) = (self.node()?, leadership(group));
-        let (leader, clock) = (node.peers().name(asked.0?)?, node.ctx.hub.env.clock());
+        let (leader, clock) = (asked.0?, node.ctx.hub.env.clock());
         let (inbox, began) = (node.inbox("R"), clock.now());
         let (mut answers, mut asks_at) = (node.subscribe_replies(inbox.clone()), began);
         while self.lifecycle.has(group)
@@ -129,10 +130,12 @@ impl Replica {
             // A leader that is not ready ignores requests.
             if clock.now() >= asks_at {
                 node.send(self.info_subject().as_bytes(), inbox.as_bytes(), request);
-                asks_at = clock.now().after(AGAIN);
+                asks_at = clock.now().after(SOON);
             }
             let Some(answer) = answers.next(POLL).await else { continue };
-            if let Some(accepted) = read(&leader, &answer.payload) {
+            // Just after a start, a leader's entries come before its name.
+            let name = node.peers().name(leader).unwrap_or_default();
+            if let Some(accepted) = read(&name, &answer.payload) {
                 return Some(accepted);
             }
         }

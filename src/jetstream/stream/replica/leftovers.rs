@@ -6,32 +6,37 @@
 //! so it asks the leader instead of deciding alone.
 
 use super::Replica;
-use crate::jetstream::stream::retention;
+use super::state::{SOON, Timer};
+use crate::jetstream::stream::{Stream, retention};
 use crate::model::RetentionPolicy;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl Replica {
     /// As a follower of an interest stream, soon looks for such messages.
     pub fn remove_leftovers_soon(self: &Arc<Self>) {
         if self.assignment.load().config.retention == RetentionPolicy::Interest {
-            self.soon(|replica| &replica.leftover_scan_scheduled, Self::remove_leftovers);
+            self.set_timer(Timer::Leftovers, SOON);
         }
     }
 
     /// Blocks.
-    fn remove_leftovers(self: &Arc<Self>) {
+    pub(super) fn remove_leftovers(self: &Arc<Self>, stream: &Arc<Stream>) {
         let group = self.group().filter(|group| group.leader().is_some() && !self.leads());
-        let Some((stream, group)) = self.stream.upgrade().zip(group) else { return };
-        let Some(first) = retention::first_if_unneeded(&stream) else { return };
+        let Some(group) = group else { return };
+        let Some(first) = retention::first_if_unneeded(stream) else { return };
         // The leader's removal is usually on its way.
-        if self.unneeded_seq.swap(first, Ordering::Relaxed) != first {
+        if std::mem::replace(&mut self.state.lock().unneeded_seq, first) != first {
             return self.remove_leftovers_soon();
         }
-        let replica = self.clone();
-        stream.ctx.tasks.clone().spawn_blocking_task(async move {
+        let (replica, stream) = (self.clone(), stream.clone());
+        self.ctx.tasks.spawn_blocking_task(async move {
             match replica.seqs_of_leader(&group).await {
-                Some(kept) => retention::remove_unneeded_before(&stream, kept.start),
+                Some(kept) if kept.start > first => {
+                    replica.void_comparison();
+                    retention::remove_unneeded_before(&stream, kept.start);
+                    replica.void_comparison();
+                }
+                Some(_) => {}
                 None => replica.remove_leftovers_soon(),
             }
         });

@@ -4,9 +4,11 @@
 //! replicas get gaps instead, since such messages are lost with one replica, too.
 
 use super::Replica;
+use crate::jetstream::stream::Stream;
 use crate::store::stream::StoreError;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The sequences that no other server has.
 #[derive(Debug, Default)]
@@ -28,15 +30,28 @@ impl OnlyCopy {
 }
 
 impl Replica {
+    /// Whether this replica counts messages that it could not send, and that the others therefore lack.
+    pub(super) fn has_unsent_damage(&self) -> bool {
+        !self.state.lock().only_copy.lost.is_empty()
+    }
+
+    /// To be called when a scale or move has ended. A repair makes this replica equal to the others.
+    pub(super) fn end_only_copy(&self, stream: &Arc<Stream>) {
+        if self.has_unsent_damage() && self.has_peers() {
+            stream.begin_repair();
+        }
+        self.state.lock().only_copy = OnlyCopy::default();
+    }
+
     /// The sequence of the message that `error` is about, if it cannot be repaired.
     pub(super) fn lost_for_good(&self, error: &StoreError) -> Option<u64> {
         let &StoreError::BadMessage(seq) = error else { return None };
-        // Afterwards a repair makes this replica equal to the others.
         self.assignment.load().group.desired.as_ref()?;
-        let mut only_copy = self.only_copy.lock();
+        let mut state = self.state.lock();
+        let only_copy = &mut state.only_copy;
         let is_new = only_copy.unsent.contains(&seq) && only_copy.lost.insert(seq);
         let is_lost = only_copy.lost.contains(&seq);
-        drop(only_copy);
+        drop(state);
         if is_new {
             self.warn(&format!("{error}, and is left out since no other server has it"));
         }

@@ -1,101 +1,100 @@
 //! Handles the events of a stream's group.
 
 use super::Replica;
+use super::entries::Entry;
+use crate::base::changes::Changes;
 use crate::broker::{Posts, service};
 use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::events;
-use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
+use crate::jetstream::group::{
+    ApplyResult, Deferred, Drain, Event, Group, HandOver, Owner, ReplicaState, Replicated, Role,
+};
+use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::jetstream::stream::ingest::{Applied, Lookup, Pace, delivered};
 use crate::jetstream::stream::{Store, Stream};
-use crate::raft::wire::{AppendEntry, PeerId};
+use crate::raft::core::Snapshot;
+use crate::raft::wire::AppendEntry;
 use crate::store::stream::StoreError;
 use crate::store::stream_state::EncodedStreamState;
+use crate::wire::subject;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-impl Replica {
-    /// Handles an event that may block.
-    async fn handle(
-        self: &Arc<Self>,
-        stream: &Arc<Stream>,
+impl Replicated for Replica {
+    type Assignment = StreamAssignment;
+    type Asset = Stream;
+
+    fn asset(&self) -> Option<Arc<Stream>> {
+        self.stream.upgrade()
+    }
+
+    fn restore(
+        self: Arc<Self>,
+        stream: Arc<Stream>,
         group: &Arc<Group>,
-        event: Event,
+        snapshot: Snapshot,
     ) -> ApplyResult {
-        let mut is_done = true;
-        match event {
-            Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
-                Ok(state) => {
-                    if self.opened.last_old_index().is_some_and(|last| snapshot.index > last) {
-                        self.end_old(stream);
-                    }
-                    // A snapshot inside an entry names no peers.
-                    if snapshot.peers.peers.is_empty() {
-                        self.opened.note_missing(stream.state().last_seq, state.last_seq);
-                    } else if stream.state().last_seq < state.last_seq {
-                        self.opened.note_undated_after(stream.state().last_seq);
-                    }
-                    is_done = self.restore(stream, group, &state, snapshot.index).await;
-                    self.release_readers(stream);
-                }
-                Err(e) => {
-                    self.warn(&format!("snapshot: {e}"));
-                    return ApplyResult::Unreadable;
-                }
-            },
-            Event::Leader { leading: true, term, .. }
-                if self.declines_lead(stream, group, term).await => {}
-            Event::Leader { leader, leading, term } => {
-                self.on_leader_change(stream, group, leader, leading.then_some(term));
-                is_done = !self.is_damaged() || self.repair(stream, group).await;
-            }
-            Event::QuorumLost => self.report_quorum_lost(),
-            // The meta group removes the stream.
-            Event::Removed | Event::Committed(_) | Event::LeaderAt(_) => {}
+        // A leader has proposed this state itself.
+        if self.leads() {
+            return ApplyResult::Done;
         }
-        if is_done { ApplyResult::Done } else { ApplyResult::Stopped }
+        let own = group.clone();
+        group.finish_in_task(async move { self.restore_snapshot(&stream, &own, &snapshot).await })
     }
 
-    /// Handles a leader change. `term` is set if this server leads.
-    fn on_leader_change(
+    fn note_leader_at(&self, index: u64, has_elected: bool) {
+        let mut state = self.state.lock();
+        // The group may be a new one, whose indexes begin again.
+        state.awaited_table.covers = 0;
+        state.opened.note_leader_at(index, has_elected);
+    }
+
+    async fn accepts_lead(&self, _: &Stream, group: &Arc<Group>, term: u64) -> bool {
+        !self.declines_lead(group, term).await
+    }
+
+    fn lead(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
-        group: &Arc<Group>,
-        leader: Option<PeerId>,
-        term: Option<u64>,
+        term: u64,
+        role: &mut Role<'_, StreamAssignment>,
     ) {
-        let _leading = self.leading.lock();
-        if !self.lifecycle.has(group) {
-            return;
+        self.begin_leading(stream, term, role);
+    }
+
+    fn follow(self: &Arc<Self>, stream: &Arc<Stream>, has_leader: bool) {
+        if has_leader {
+            let mut state = self.state.lock();
+            (state.has_initial_state, state.surplus.has_declined) = (false, false);
         }
-        let is_elected = leader == Some(stream.ctx.peer_id());
-        if leader.is_some() && !is_elected {
-            self.surplus.note_other_leader();
-            // The new leader responds to these requests, unless it saw them before a hand-over.
-            let deferred = std::mem::take(&mut *self.deferred_responses.lock());
-            if group.note_successor()
-                && let Some(account) = stream.account.upgrade()
-            {
-                for (assignment, is_new) in deferred {
-                    stream.respond_to(&account, &assignment, is_new);
-                }
-            }
-            self.has_initial_state.store(false, std::sync::atomic::Ordering::Release);
-        }
-        if leader.is_none() && self.leads() && !group.status().has_quorum {
-            self.report_quorum_lost();
-        }
-        match term {
-            _ if self.is_damaged() => self.follow(stream),
-            Some(term) => self.lead(stream, term),
-            // Messages that wait for the first election of a new group go on waiting.
-            None if is_elected && !self.leads() => {}
-            None => self.follow(stream),
+        self.begin_following(stream);
+    }
+
+    async fn settle(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>) -> bool {
+        let is_sound = !self.is_damaged() || self.repair(stream, group).await;
+        self.compare_if_due();
+        is_sound
+    }
+
+    fn respond_for_successor(stream: &Arc<Stream>, request: &Deferred<StreamAssignment>) {
+        if let Some(account) = stream.account.upgrade() {
+            stream.respond_to(&account, &request.assignment, request.is_new);
         }
     }
 
-    /// Applies committed entries. A task goes on with those that take long, or that follow missing
-    /// messages.
+    fn report_quorum_lost(stream: &Stream) {
+        let Some(account) = stream.account.upgrade() else { return };
+        stream.ctx.hub.log.warn(format_args!(
+            "JetStream cluster stream '{} > {}' has NO quorum, stalled",
+            account.account.name, stream.name
+        ));
+        let info = stream.cluster_info();
+        let replicas = info.as_ref().map(|info| &info.replicas[..]).unwrap_or_default();
+        events::send(&account, &events::StreamQuorumLost { stream: &stream.name, replicas });
+    }
+
+    /// A task goes on with the entries that take long, or that follow missing messages.
     fn apply(
         self: Arc<Self>,
         stream: Arc<Stream>,
@@ -117,7 +116,7 @@ impl Replica {
                 sent.recv().await;
                 if let Applied::Missing { last_seq, index, .. } = applied {
                     let had = stream.state().last_seq;
-                    self.opened.note_missing(had, last_seq);
+                    self.state.lock().opened.note_missing(had, last_seq);
                     if !self.catch_up(&stream, &own, (had, last_seq), index - 1).await {
                         return ApplyResult::Stopped;
                     }
@@ -149,6 +148,53 @@ impl Replica {
             }
         })
     }
+}
+
+impl Replica {
+    /// The stream's encoded state, if that matches the applied entries.
+    pub(super) fn whole_state(&self, stream: &Stream) -> Option<Vec<u8>> {
+        // After an interrupted repair, the store is behind the applied entries.
+        let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
+        // A commit may begin or end while the state is encoded, so this is asked before and after.
+        let is_whole = is_whole && !stream.is_amid_commit();
+        stream
+            .encoded_state(self.node().as_deref())
+            .filter(|_| is_whole && !stream.is_amid_commit())
+    }
+
+    /// Makes the store follow a snapshot, catching up if needed. Blocks.
+    async fn restore_snapshot(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        group: &Arc<Group>,
+        snapshot: &Snapshot,
+    ) -> ApplyResult {
+        let wanted = match EncodedStreamState::decode(&snapshot.data) {
+            Ok(wanted) => wanted,
+            Err(e) => {
+                self.warn(&format!("snapshot: {e}"));
+                return ApplyResult::Unreadable;
+            }
+        };
+        let last_old_index = self.state.lock().opened.last_old_index();
+        if last_old_index.is_some_and(|last| snapshot.index > last) {
+            self.end_old(stream);
+        }
+        // The snapshot that a replica starts with is its own, and no newer than its store.
+        if last_old_index != Some(u64::MAX) && !self.state.lock().has_initial_state {
+            stream.doubt_limits();
+        }
+        let had = stream.state().last_seq;
+        // A snapshot inside an entry names no peers.
+        if snapshot.peers.peers.is_empty() {
+            self.state.lock().opened.note_missing(had, wanted.last_seq);
+        } else if had < wanted.last_seq {
+            self.state.lock().opened.note_undated_after(had);
+        }
+        let is_done = self.follow_snapshot(stream, group, &wanted, snapshot.index).await;
+        self.release_readers(stream);
+        if is_done { ApplyResult::Done } else { ApplyResult::Stopped }
+    }
 
     /// Applies entries, and notes where those begin that are younger than this replica.
     fn apply_by_age(
@@ -159,7 +205,8 @@ impl Replica {
         pace: Pace,
         posts: &mut Posts,
     ) -> Applied {
-        if let Some(last_old) = self.opened.last_old_index()
+        let last_old = self.state.lock().opened.last_old_index();
+        if let Some(last_old) = last_old
             && let new_term = self.group().and_then(|it| it.elected_term()).unwrap_or(u64::MAX)
             && let Some(first_new) =
                 entries.iter().position(|it| it.index() > last_old || it.header.term >= new_term)
@@ -170,14 +217,14 @@ impl Replica {
                 obstacle => return obstacle,
             }
             done = done.max(old.iter().flat_map(AppendEntry::entries).count());
-            if self.opened.has_unlogged_end(stream) {
+            if self.has_unlogged_end(stream) {
                 // Dropping it blocks, so a task ends the old entries.
                 return Applied::Unlogged { done };
             }
-            self.opened.end_old(stream);
+            self.note_old_end(stream);
         }
         let applied = stream.apply_committed(entries, done, pace, posts);
-        if self.opened.settle_end(stream) {
+        if self.settle_end(stream) {
             stream.lock().readers.wake_all(posts);
         }
         applied
@@ -186,9 +233,9 @@ impl Replica {
     /// Ends the old entries. Of the messages that a power cut has taken from all logs, those in the
     /// leader's store count, and new ones get the sequences of the others. Blocks.
     fn end_old(&self, stream: &Arc<Stream>) {
-        if self.opened.has_unlogged_end(stream) {
+        if self.has_unlogged_end(stream) {
             if self.group().is_some_and(|group| group.status().is_leader) {
-                self.has_initial_state.store(true, std::sync::atomic::Ordering::Release);
+                self.state.lock().has_initial_state = true;
             } else if stream.applied_seq() < stream.state().last_seq {
                 let seq = stream.applied_seq();
                 self.warn(&format!(
@@ -197,29 +244,16 @@ impl Replica {
                 stream.rewind(seq);
             }
         }
-        self.opened.end_old(stream);
+        self.note_old_end(stream);
     }
 
     /// Lets consumers deliver if the end of the store is no longer in doubt. Blocks.
     pub(super) fn release_readers(&self, stream: &Stream) {
-        if self.opened.settle_end(stream) {
+        if self.settle_end(stream) {
             service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
                 stream.lock().readers.wake_all(posts)
             });
         }
-    }
-
-    /// Logs the lost quorum and publishes its advisory.
-    fn report_quorum_lost(&self) {
-        let Some(stream) = self.stream.upgrade() else { return };
-        let Some(account) = stream.account.upgrade() else { return };
-        stream.ctx.hub.log.warn(format_args!(
-            "JetStream cluster stream '{} > {}' has NO quorum, stalled",
-            account.account.name, stream.name
-        ));
-        let info = stream.cluster_info();
-        let replicas = info.as_ref().map(|info| &info.replicas[..]).unwrap_or_default();
-        events::send(&account, &events::StreamQuorumLost { stream: &stream.name, replicas });
     }
 }
 
@@ -256,35 +290,60 @@ impl Owner for Replica {
         event: Event,
         posts: &mut Posts,
     ) -> ApplyResult {
-        let Some(stream) = self.stream.upgrade().filter(|_| self.lifecycle.has(group)) else {
-            return ApplyResult::Stopped;
-        };
-        match event {
-            Event::Committed(entries) => self.apply(stream, group, entries, posts),
-            Event::LeaderAt(index) => {
-                // The group may be a new one, whose indexes begin again.
-                self.table_covers.store(0, std::sync::atomic::Ordering::Relaxed);
-                self.opened.note_leader_at(index, group.elected_term().is_some());
-                ApplyResult::Done
+        self.drive(group, event, posts)
+    }
+
+    fn changes(&self) -> Arc<Changes> {
+        self.driver.changes().clone()
+    }
+
+    fn may_move(&self) -> bool {
+        let Some(stream) = self.stream.upgrade() else { return false };
+        let Some((account, node)) = stream.account.upgrade().zip(self.node()) else { return false };
+        // Holds do not cover what servers publish themselves.
+        let (table, config) = (node.table(), stream.config());
+        let streams = table.of_account(&account.account.name);
+        let republished =
+            streams.filter_map(|it| Some(&*it.stream.config.republish.as_ref()?.dest));
+        let is_published_here = republished.chain(["$JS.EVENT.>", "$SYS.>"]).any(|dest| {
+            // A function in the destination may give any tokens.
+            let pattern =
+                dest.find(['{', '$']).filter(|at| *at > 0).map_or(dest.to_owned(), |at| {
+                    format!("{}>", &dest[..dest[..at].rfind('.').map_or(0, |dot| dot + 1)])
+                });
+            config.subjects.iter().any(|it| subject::collide(it.as_bytes(), pattern.as_bytes()))
+        });
+        let (assigned, now) = (&self.assignment().group, self.ctx.hub.env.clock().now());
+        !is_published_here
+            && assigned.desired.is_none()
+            && account.transfers.is_idle()
+            && !stream.lock().ingest.has_open_batch()
+            && assigned.ids().into_iter().all(|peer| self.catch_up_lag(peer, now) == 0)
+    }
+
+    fn could_lead(&self) -> bool {
+        self.state() == ReplicaState::Following && !self.awaits_first_comparison()
+    }
+
+    /// All replicas would wait for the messages that this one skips, and none has them.
+    fn admits(&self, entry: &[u8]) -> bool {
+        let Some(stream) = self.stream.upgrade() else { return false };
+        match Entry::decode(entry) {
+            Some(Entry::Message(body) | Entry::Batched(.., body)) if self.leads() => {
+                // Each entry that is not applied yet may be another forwarded message.
+                let status = self.group().map(|group| group.status());
+                let unapplied = status.map_or(0, |it| it.last.1.saturating_sub(it.applied));
+                let last_seq = stream.logged_seq().saturating_add(unapplied);
+                body.message(&mut Vec::new()).is_none_or(|it| it.last_seq <= last_seq)
             }
-            // The leader has proposed this state itself.
-            Event::Restore(_) if self.leads() => ApplyResult::Done,
-            event => {
-                let own = group.clone();
-                group.finish_in_task(async move { self.handle(&stream, &own, event).await })
-            }
+            _ => true,
         }
     }
 
     fn snapshot(&self) -> Option<Vec<u8>> {
-        let stream = self.stream.upgrade()?;
-        // After an interrupted repair, the store is behind the applied entries.
-        let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
-        // A commit may begin or end while the state is encoded, so this is asked before and after.
-        let is_whole = is_whole && !stream.is_amid_commit();
-        stream
-            .encoded_state(self.node().as_deref())
-            .filter(|_| is_whole && !stream.is_amid_commit())
+        let stream = self.stream.upgrade().filter(|_| !self.awaits_first_comparison())?;
+        stream.replica().inspect(|own| own.compare_if_old(stream.applied_seq()));
+        self.whole_state(&stream)
     }
 
     fn save(&self) -> io::Result<()> {

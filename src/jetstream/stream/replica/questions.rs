@@ -1,51 +1,60 @@
 //! Answers other servers' requests for a stream's information and for catch-ups.
 
 use super::Replica;
+use super::backlogs::BacklogQuestion;
+use super::compare::DigestRequest;
 use super::missed_ids::IdsRequest;
 use crate::base::json;
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Hears, Posts, Service, Subscription};
+use crate::broker::{Arrival, Hears, Posts, Service};
 use crate::jetstream::common::questions::Question;
+use crate::jetstream::plan::assignment::StreamAssignment;
 use std::sync::Arc;
 
 const INFO: &[u8] = b"info";
 const SYNC: &[u8] = b"sync";
 
+/// The subject on which all replicas of a stream get info requests.
+pub(super) fn info_subject(stream: &StreamAssignment) -> String {
+    format!("$JSC.SI.{}.{}", stream.account(), stream.config.name)
+}
+
 impl Replica {
-    /// The subject on which all replicas get info requests.
     pub(super) fn info_subject(&self) -> String {
-        let assignment = self.assignment();
-        format!("$JSC.SI.{}.{}", assignment.account(), assignment.config.name)
+        info_subject(&self.assignment())
     }
 
     /// Subscribes to info and catch-up requests.
     pub(super) fn subscribe_requests(&self) {
-        let Some(stream) = self.stream.upgrade() else { return };
-        let (Some(system), Some(endpoint)) = (&stream.ctx.system, self.endpoint.get()) else {
-            return;
-        };
-        let assignment = self.assignment();
-        let info = self.info_subject();
-        let subjects = [(info.as_str(), INFO), (assignment.sync.as_str(), SYNC)];
-        for (subject, sid) in subjects.into_iter().filter(|(subject, _)| !subject.is_empty()) {
-            let endpoint = Arc::downgrade(endpoint);
-            let sub = Arc::new(Subscription::new(endpoint, subject.as_bytes(), b"", sid));
-            if system.sublist.insert(sub.clone()).is_ok() {
-                self.subs.lock().push(sub);
-            }
+        self.subscribe(&self.info_subject(), INFO);
+        let sync = &self.assignment().sync;
+        if !sync.is_empty() {
+            self.subscribe(sync, SYNC);
         }
     }
 
     fn answer_info_request(self: Arc<Self>, question: Question, to: Vec<u8>, request: &[u8]) {
-        let (Some(stream), Some(node)) = (self.stream.upgrade(), self.node.upgrade()) else {
+        let (Some(stream), Some(node)) = (self.stream.upgrade(), self.node()) else {
             return;
         };
         if let Ok(announcement) = json::from_slice_exactly(request) {
             return self.take_announcement(node, announcement, question, to);
         }
+        if let Ok(asked) = json::from_slice_exactly::<BacklogQuestion>(request) {
+            if self.leads() {
+                self.answer_backlog_question(stream, node, (asked, question), to);
+            }
+            return;
+        }
         if let Ok(request) = json::from_slice_exactly::<IdsRequest>(request) {
             if self.leads() {
                 node.send(&to, b"", &request.answer(&stream));
+            }
+            return;
+        }
+        if let Ok(request) = json::from_slice_exactly::<DigestRequest>(request) {
+            if self.leads() {
+                self.serve_digest_request(&stream, &request, &to);
             }
             return;
         }
@@ -55,12 +64,7 @@ impl Replica {
             let answer = serde_json::json!({"peer": node.id.to_string(), "state": stream.state()});
             return node.send(&to, b"", &json::compact(&answer));
         }
-        let answer = move || node.send(&to, b"", &json::compact(&stream.listed_info()));
-        if self.leads() {
-            answer();
-        } else if self.group().is_none_or(|group| group.is_leaderless()) {
-            question.answer_as_follower(answer);
-        }
+        self.answer_info(question, to, move || json::compact(&stream.listed_info()));
     }
 }
 

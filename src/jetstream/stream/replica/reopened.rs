@@ -9,10 +9,9 @@
 //! messages are new. Otherwise that leader may be a deposed one, and the clock must agree. It must also
 //! for the messages of a snapshot, which the log cannot date.
 
-use crate::base::lock::{Mutex, Rank};
+use super::Replica;
 use crate::jetstream::stream::Stream;
 use crate::store::stream::{Filter, StoredMessage, StreamStore};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// How far a replica has applied its log.
 #[derive(Clone, Copy, Debug)]
@@ -24,55 +23,52 @@ enum Progress {
     New { last_old_seq: u64 },
 }
 
+impl Default for Progress {
+    fn default() -> Self {
+        Self::Old { last_index: u64::MAX }
+    }
+}
+
 /// When a replica was opened, and which of its messages are older.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Opened {
     time_ns: i64,
-    progress: Mutex<Progress>,
+    progress: Progress,
     /// Whether a message is new only if its time says so, too.
-    needs_clock: AtomicBool,
+    needs_clock: bool,
     /// The clock has shown the messages up to here to be old. After a clock step, times are out of
     /// order, and a later search could call a message new that was delivered as an old one.
-    old_by_clock: AtomicU64,
+    old_by_clock: u64,
     /// The log may have lost its end, and has not reached the store's last message again.
-    is_end_in_doubt: AtomicBool,
+    is_end_in_doubt: bool,
 }
 
 impl Opened {
     pub fn now(stream: &Stream) -> Self {
-        let progress = Mutex::new(Rank::Leaf, Progress::Old { last_index: u64::MAX });
-        Self {
-            time_ns: stream.ctx.now_ns(),
-            progress,
-            needs_clock: AtomicBool::new(true),
-            old_by_clock: AtomicU64::new(0),
-            is_end_in_doubt: AtomicBool::new(false),
-        }
+        Self { time_ns: stream.ctx.now_ns(), needs_clock: true, ..Self::default() }
     }
 
     /// Notes where a leader's log ends. A later leader may have replaced the tail of an earlier one.
-    pub fn note_leader_at(&self, index: u64, has_elected: bool) {
-        if let Progress::Old { last_index } = &mut *self.progress.lock() {
+    pub fn note_leader_at(&mut self, index: u64, has_elected: bool) {
+        if let Progress::Old { last_index } = &mut self.progress {
             if *last_index == u64::MAX {
-                self.needs_clock.store(!has_elected, Ordering::Relaxed);
+                self.needs_clock = !has_elected;
             }
             *last_index = index.min(*last_index);
         }
     }
 
     /// Notes that the messages after `seq` are fetched without their entries.
-    pub fn note_undated_after(&self, seq: u64) {
-        if self.last_old_seq() >= Some(seq) {
-            self.needs_clock.store(true, Ordering::Relaxed);
-        }
+    pub fn note_undated_after(&mut self, seq: u64) {
+        self.needs_clock |= self.last_old_seq() >= Some(seq);
     }
 
     /// Notes that the next entry follows messages up to `last_seq`, which only the leader's store
     /// has. They are old, unless this store, which ends at `own_seq`, has a new one already.
-    pub fn note_missing(&self, own_seq: u64, last_seq: u64) {
-        if let Progress::New { last_old_seq } = &mut *self.progress.lock()
+    pub fn note_missing(&mut self, own_seq: u64, last_seq: u64) {
+        if let Progress::New { last_old_seq } = &mut self.progress
             && own_seq <= *last_old_seq
-            && !self.needs_clock.load(Ordering::Relaxed)
+            && !self.needs_clock
         {
             *last_old_seq = last_seq.max(*last_old_seq);
         }
@@ -80,7 +76,7 @@ impl Opened {
 
     /// The last old sequence, once the replica has reached the new entries.
     fn last_old_seq(&self) -> Option<u64> {
-        match *self.progress.lock() {
+        match self.progress {
             Progress::Old { .. } => None,
             Progress::New { last_old_seq } => Some(last_old_seq),
         }
@@ -88,36 +84,42 @@ impl Opened {
 
     /// The index of the last old entry, unless the replica has reached the new ones.
     pub fn last_old_index(&self) -> Option<u64> {
-        match *self.progress.lock() {
+        match self.progress {
             Progress::Old { last_index } => Some(last_index),
             Progress::New { .. } => None,
         }
     }
 
     /// Notes that the store may end with messages that all logs have lost.
-    pub fn doubt_end(&self) {
-        self.is_end_in_doubt.store(true, Ordering::Relaxed);
+    pub fn doubt_end(&mut self) {
+        self.is_end_in_doubt = true;
+    }
+}
+
+impl Replica {
+    fn opened(&self) -> Opened {
+        self.state.lock().opened
     }
 
-    /// Ends that doubt if the log has confirmed the messages, or has no old entries left. Returns
-    /// whether it did.
-    pub fn settle_end(&self, stream: &Stream) -> bool {
-        self.is_end_in_doubt.load(Ordering::Relaxed)
-            && (self.last_old_seq().is_some() || stream.is_all_logged())
-            && self.is_end_in_doubt.swap(false, Ordering::Relaxed)
+    /// Ends the doubt about the store's end if the log has confirmed the messages, or has no old entries
+    /// left. Returns whether it did.
+    pub(super) fn settle_end(&self, stream: &Stream) -> bool {
+        let opened = self.opened();
+        opened.is_end_in_doubt
+            && (opened.last_old_seq().is_some() || stream.is_all_logged())
+            && std::mem::take(&mut self.state.lock().opened.is_end_in_doubt)
     }
 
     /// Whether the store has messages that the old entries, all applied by now, have not confirmed.
-    pub fn has_unlogged_end(&self, stream: &Stream) -> bool {
-        self.is_end_in_doubt.load(Ordering::Relaxed)
-            && !self.needs_clock.load(Ordering::Relaxed)
-            && !stream.is_all_logged()
+    pub(super) fn has_unlogged_end(&self, stream: &Stream) -> bool {
+        let opened = self.opened();
+        opened.is_end_in_doubt && !opened.needs_clock && !stream.is_all_logged()
     }
 
     /// Notes that the stream has all its old messages.
-    pub fn end_old(&self, stream: &Stream) {
+    pub(super) fn note_old_end(&self, stream: &Stream) {
         let last_old_seq = stream.applied_seq().max(stream.state().last_seq);
-        if let progress @ Progress::Old { .. } = &mut *self.progress.lock() {
+        if let progress @ Progress::Old { .. } = &mut self.state.lock().opened.progress {
             *progress = Progress::New { last_old_seq };
         }
     }
@@ -127,19 +129,21 @@ impl Stream {
     /// The first message in `store`, the stream's own, that was published after this replica was
     /// opened.
     pub fn first_new_seq(&self, store: &mut dyn StreamStore) -> Option<u64> {
-        let opened = &self.replica()?.opened;
+        let replica = self.replica()?;
+        let opened = replica.opened();
         let last_old_seq = opened.last_old_seq().filter(|seq| *seq < store.last_seq())?;
-        if !opened.needs_clock.load(Ordering::Relaxed) {
+        if !opened.needs_clock {
             return Some(last_old_seq + 1);
         }
-        let next = last_old_seq.max(opened.old_by_clock.load(Ordering::Relaxed)).saturating_add(1);
+        let next = last_old_seq.max(opened.old_by_clock).saturating_add(1);
         let (by_time, mut message) =
             (store.seq_from_time(opened.time_ns), StoredMessage::default());
         let first = [next, by_time.max(next)].into_iter().find_map(|from| {
             store.load_next(Filter::All, from, &mut message).ok()?;
             (message.time_ns >= opened.time_ns).then_some(message.seq)
         });
-        opened.old_by_clock.store(first.map_or(store.last_seq(), |seq| seq - 1), Ordering::Relaxed);
+        let old_by_clock = first.map_or(store.last_seq(), |seq| seq - 1);
+        replica.state.lock().opened.old_by_clock = old_by_clock;
         first
     }
 
@@ -153,26 +157,23 @@ impl Stream {
 
     /// Whether consumers must wait, since the store may lack messages or have wrong ones.
     pub fn is_unreliable(&self) -> bool {
-        self.replica.load().as_ref().is_some_and(|replica| {
-            replica.is_damaged() || replica.opened.is_end_in_doubt.load(Ordering::Relaxed)
-        })
+        let replica = self.replica.load();
+        replica.as_ref().is_some_and(|it| it.is_damaged() || it.opened().is_end_in_doubt)
     }
 
     /// Whether the entry being applied is new for certain, although an old message had its sequence.
     pub(in crate::jetstream::stream) fn is_reusing(&self, seq: u64) -> bool {
-        self.replica().is_some_and(|replica| {
-            let opened = &replica.opened;
-            !opened.needs_clock.load(Ordering::Relaxed) && opened.last_old_seq() >= Some(seq)
-        })
+        let opened = self.replica().map(|replica| replica.opened());
+        opened.is_some_and(|it| !it.needs_clock && it.last_old_seq() >= Some(seq))
     }
 
     /// Notes that the group may use the sequences after `seq` again.
     pub(in crate::jetstream::stream) fn note_reused_after(&self, seq: u64) {
-        if let Some(replica) = self.replica()
-            && let Progress::New { last_old_seq } = &mut *replica.opened.progress.lock()
-        {
+        let Some(replica) = self.replica() else { return };
+        let opened = &mut replica.state.lock().opened;
+        if let Progress::New { last_old_seq } = &mut opened.progress {
             *last_old_seq = seq.min(*last_old_seq);
-            replica.opened.old_by_clock.fetch_min(seq, Ordering::Relaxed);
+            opened.old_by_clock = opened.old_by_clock.min(seq);
         }
     }
 }

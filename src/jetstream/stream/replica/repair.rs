@@ -1,7 +1,7 @@
 //! Repairs a replica whose files are damaged, with the leader's messages.
 //!
-//! Damage is detected when the store is opened, when a message is read, or by the scrub after each
-//! start. A damaged replica does not lead, serve reads or write snapshots, since others would
+//! Damage is detected when the store is opened, when a message is read, by the scrub after each
+//! start, or by a comparison. A damaged replica does not lead, serve reads or write snapshots, since others would
 //! mistake its holes for deleted messages. It keeps its messages until a leader starts sending
 //! replacements.
 
@@ -116,17 +116,20 @@ impl Stream {
     /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether
     /// the message will be readable again. May be called under the stream's lock.
     pub fn repair_after(self: &Arc<Self>, error: &StoreError) -> bool {
-        let replica = self.replica().filter(|replica| {
+        let helps = |replica: Arc<Replica>| {
             is_damage(error) && replica.has_peers() && replica.lost_for_good(error).is_none()
-        });
-        let (Some(replica), Some(group), Some(dir)) = (replica, self.group(), self.dir()) else {
-            return false;
         };
+        self.replica().is_some_and(helps) && self.begin_repair()
+    }
+
+    /// Marks this replica as damaged. Returns whether it has a group to repair it.
+    pub(super) fn begin_repair(self: &Arc<Self>) -> bool {
+        let (Some(replica), Some(group)) = (self.replica(), self.group()) else { return false };
         let (before, after) = replica.lifecycle.apply(Transition::FindDamage);
         if before != after {
-            let ctx = self.ctx.clone();
+            let (ctx, dir) = (self.ctx.clone(), self.dir());
             self.ctx.tasks.spawn_blocking(move || {
-                mark(&ctx, &dir, 0);
+                dir.inspect(|dir| mark(&ctx, dir, 0));
                 group.step_down(None);
                 group.repeat_leader();
             });
@@ -260,7 +263,7 @@ impl Replica {
             "the files are damaged, and all messages are fetched from the leader. To go on with \
              what is left instead, remove {MARK} from the stream's folder and restart"
         ));
-        self.opened.note_undated_after(0);
+        self.state.lock().opened.note_undated_after(0);
         self.catch_up(stream, group, (0, stream.applied_seq()), group.status().applied).await
     }
 }

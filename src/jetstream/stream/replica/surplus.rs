@@ -3,10 +3,11 @@
 //! Upstream's servers each remove a deleted consumer's messages by themselves, without an entry. This
 //! server follows the leader's store instead, since its table may lack a newer consumer. As a leader
 //! it could ask nobody, and the surplus would displace wanted messages. So until it has compared, it
-//! leaves the lead to upstream's servers. If none is left, `backlogs.rs` takes over.
+//! leaves the lead to upstream's servers. If none is left, `remembered.rs` takes over.
 
 use super::Replica;
 use super::catch_up::POLL;
+use super::state::Timer;
 use crate::base::Mono;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::{Stream, retention};
@@ -14,7 +15,6 @@ use crate::model::RetentionPolicy;
 use crate::raft::core::HEARTBEAT;
 use crate::raft::wire::PeerId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A search rests this many times as long as it has read from the leader.
@@ -25,30 +25,25 @@ const ANSWER_WAIT: Duration = Duration::from_millis(500);
 const REPORT_WAIT: Duration = Duration::from_secs(3);
 
 /// A replica's searches for surplus messages.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Surplus {
-    /// Where the scheduled one begins; `u64::MAX` for none.
-    from: AtomicU64,
-    /// When the next one may begin. It is locked while one runs.
-    rests_until: tokio::sync::Mutex<Mono>,
+    /// Where the next one begins, if one is due.
+    from: Option<u64>,
+    is_running: bool,
+    /// When the next one may begin.
+    rests_until: Mono,
     /// This replica has passed the lead on, and no other has led since.
-    has_declined: AtomicBool,
-}
-
-impl Default for Surplus {
-    fn default() -> Self {
-        Self { from: u64::MAX.into(), rests_until: Mono(0).into(), has_declined: false.into() }
-    }
+    pub has_declined: bool,
 }
 
 impl Surplus {
-    /// Notes that another server leads.
-    pub fn note_other_leader(&self) {
-        self.has_declined.store(false, Ordering::Relaxed);
+    /// A leader can ask nobody.
+    pub fn cancel(&mut self) {
+        self.from = None;
     }
 
-    fn is_pending(&self) -> bool {
-        self.from.load(Ordering::SeqCst) != u64::MAX || self.rests_until.try_lock().is_err()
+    fn may_decline(&self) -> bool {
+        (self.from.is_some() || self.is_running) && !self.has_declined
     }
 }
 
@@ -58,37 +53,58 @@ impl Replica {
         if stream.config().retention == RetentionPolicy::Interest
             && retention::has_size_limit(stream)
             && !self.leads()
-            && self.surplus.from.fetch_min(seq, Ordering::SeqCst) == u64::MAX
         {
-            let (replica, own) = (self.clone(), stream.clone());
-            stream.ctx.tasks.spawn_blocking_task(async move { replica.remove_surplus(&own).await });
+            self.plan_surplus_search(|it| {
+                it.from = Some(it.from.map_or(seq, |from| from.min(seq)))
+            });
         }
     }
 
-    async fn remove_surplus(self: &Arc<Self>, stream: &Arc<Stream>) {
-        let clock = stream.ctx.hub.env.clock();
-        let mut rests_until = self.surplus.rests_until.lock().await;
-        let group = || self.group().filter(|_| !self.leads() && !stream.ctx.tasks.is_cancelled());
-        // The leader needs a moment for its own removals.
-        let begins = clock.now().after(HEARTBEAT).max(*rests_until);
-        while clock.now() < begins && group().is_some() {
-            clock.sleep(POLL).await;
+    /// Makes a `change`, and sets the timer if a search is due and none runs.
+    fn plan_surplus_search(self: &Arc<Self>, change: impl FnOnce(&mut Surplus)) {
+        let (now, mut state) = (self.ctx.hub.env.clock().now(), self.state.lock());
+        change(&mut state.surplus);
+        let Surplus { from, is_running, rests_until, .. } = state.surplus;
+        drop(state);
+        if from.is_some() && !is_running {
+            // The leader needs a moment for its own removals.
+            self.set_timer(Timer::Surplus, HEARTBEAT.max(rests_until.max(now).since(now)));
         }
-        let from = self.surplus.from.swap(u64::MAX, Ordering::SeqCst);
-        let Some(group) = group() else { return };
-        let Some(node) = self.node() else { return };
+    }
+
+    pub(super) fn begin_surplus_search(self: &Arc<Self>, stream: &Arc<Stream>) {
+        let mut state = self.state.lock();
+        let surplus = &mut state.surplus;
+        let Some(from) = surplus.from.take_if(|_| !surplus.is_running) else { return };
+        surplus.is_running = true;
+        drop(state);
+        let (replica, stream) = (self.clone(), stream.clone());
+        self.ctx.tasks.spawn_blocking_task(async move {
+            replica.remove_surplus(&stream, from).await;
+            replica.plan_surplus_search(|surplus| surplus.is_running = false);
+        });
+    }
+
+    async fn remove_surplus(self: &Arc<Self>, stream: &Arc<Stream>, from: u64) {
+        let group = self.group().filter(|_| !self.leads() && !self.ctx.tasks.is_cancelled());
+        let Some((node, group)) = self.node().zip(group) else { return };
         // Under one of our leaders, the surplus may still be from the time of one of upstream's.
         let is_ours = |peer| peer == node.id || node.peers().is_ours(peer);
         if group.peers().into_iter().all(is_ours) && !stream.has_undecided() {
             return;
         }
+        let clock = self.ctx.hub.env.clock();
+        let began = clock.now();
         if group.leader().is_some_and(|leader| leader != node.id)
             && !self.is_catching_up()
             && let Some(gaps) = self.ask_for_gaps(stream, &group, 0, Some(from)).await
             && self.lifecycle.has(&group)
         {
+            self.void_comparison();
             stream.remove_gaps(&gaps);
-            *rests_until = clock.now().after(clock.now().since(begins) * REST_FACTOR);
+            self.void_comparison();
+            let now = clock.now();
+            self.state.lock().surplus.rests_until = now.after(now.since(began) * REST_FACTOR);
         } else {
             self.remove_surplus_soon(stream, from);
         }
@@ -96,19 +112,11 @@ impl Replica {
 
     /// Passes the lead of `term` to one of upstream's servers if a search is pending. Returns whether it
     /// did. Blocks.
-    pub(super) async fn declines_lead(
-        &self,
-        stream: &Stream,
-        group: &Arc<Group>,
-        term: u64,
-    ) -> bool {
-        if !self.surplus.is_pending()
-            || self.leads()
-            || self.surplus.has_declined.load(Ordering::Relaxed)
-        {
+    pub(super) async fn declines_lead(&self, group: &Arc<Group>, term: u64) -> bool {
+        if !self.state.lock().surplus.may_decline() || self.leads() {
             return false;
         }
-        let (clock, staying) = (stream.ctx.hub.env.clock(), self.assignment().group.staying());
+        let (clock, staying) = (self.ctx.hub.env.clock(), self.assignment().group.staying());
         let began = clock.now();
         while self.lifecycle.has(group) && group.led_term() == Some(term) {
             let (status, mut wait) = (group.status(), Duration::ZERO);
@@ -118,7 +126,7 @@ impl Replica {
                 let is_heard = peer.heard.is_some_and(|at| status.now.since(at) < HEARTBEAT);
                 match self.is_upstream(peer.id) {
                     Some(true) if is_heard && peer.index >= status.commit => {
-                        self.surplus.has_declined.store(true, Ordering::Relaxed);
+                        self.state.lock().surplus.has_declined = true;
                         return group.step_down(Some(peer.id));
                     }
                     Some(false) => {}

@@ -1,6 +1,6 @@
 //! The `mirror` and `sources` of stream information.
 
-use super::origin::{Origin, Phase};
+use super::origin::{Divergence, Origin, Phase};
 use crate::base::json::is_zero;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{ExternalStream, SubjectTransformConfig};
@@ -49,16 +49,19 @@ impl Origin {
             lag: state.progress.lag,
             seq: if self.is_mirror { 0 } else { state.progress.stream_seq },
             active,
-            error: state.error.clone().or_else(|| state.is_mixed.then(|| self.mixed())),
+            error: state.error.clone().or_else(|| state.divergence.map(|it| self.diverged(it))),
             filter_subject: self.source.filter_subject.clone(),
             subject_transforms: self.source.subject_transforms.clone(),
         }
     }
 
-    fn mixed(&self) -> ApiError {
-        errors::mirror_consumer_setup_failed(format_args!(
-            "stream {} was deleted and made anew: this mirror has messages of both",
-            self.source.name
-        ))
+    pub(super) fn diverged(&self, divergence: Divergence) -> ApiError {
+        let text = match divergence {
+            Divergence::Recreated => "was deleted and made anew: this mirror has messages of both",
+            Divergence::LostMessages => {
+                "has lost messages and uses their sequences again: this mirror lacks the new ones"
+            }
+        };
+        errors::mirror_consumer_setup_failed(format_args!("stream {} {text}", self.source.name))
     }
 }

@@ -3,6 +3,7 @@
 //! they would after an origin in the same cluster has lost its leader.
 
 use crate::base::Mono;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// The interval between checks whether the origin's API has subscribers.
@@ -17,6 +18,10 @@ const HAND_OVER: Duration = Duration::from_millis(300);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(400);
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(100);
 
+/// A consumer that is silent for this long after an election has ended with the last leader, or has nothing
+/// to lose by a new request.
+pub const AFTER_ELECTION: Duration = Duration::from_millis(300);
+
 /// What is known about the way to an origin.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Link {
@@ -28,6 +33,8 @@ pub struct Link {
     lost: Option<Mono>,
     /// When the stream, or its consumer within this cluster, last changed its server.
     handed_over: Option<Mono>,
+    /// When the origin has elected a leader, until that is acted on.
+    elected: Option<Mono>,
 }
 
 impl Link {
@@ -59,6 +66,28 @@ impl Link {
     /// Notes that the stream, or its consumer within this cluster, changes its server.
     pub fn hand_over(&mut self, now: Mono) {
         (self.lost, self.handed_over) = (Some(now), Some(now));
+    }
+
+    /// Notes that the origin has a new leader.
+    pub fn note_election(&mut self, now: Mono) {
+        self.elected.get_or_insert(now);
+    }
+
+    /// Breaks if the consumer has to be requested again: the origin was last heard or asked before an
+    /// election. Otherwise tells when to check again.
+    pub fn check_election(
+        &mut self,
+        now: Mono,
+        last: Option<Mono>,
+    ) -> ControlFlow<(), Option<Mono>> {
+        let Some(elected) = self.elected.take_if(|at| now >= at.after(AFTER_ELECTION)) else {
+            return ControlFlow::Continue(self.elected.map(|at| at.after(AFTER_ELECTION)));
+        };
+        if last.is_none_or(|at| at > elected) {
+            return ControlFlow::Continue(None);
+        }
+        self.hand_over(now);
+        ControlFlow::Break(())
     }
 
     fn meets_hand_over(&self, asked: Mono) -> bool {

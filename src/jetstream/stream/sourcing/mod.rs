@@ -9,6 +9,7 @@
 //! | `link.rs` | shorter timeouts after a connection has returned |
 //! | `progress.rs` | detects duplicates and gaps |
 //! | `past.rs` | recovers the position after a restart |
+//! | `position.rs` | finds it again in an origin that was restored, or has lost messages |
 //! | `info.rs` | its entry in stream information |
 //!
 //! An origin is reached only through its API, so it may be in another account, behind a leaf node
@@ -19,6 +20,7 @@ mod link;
 mod origin;
 mod origin_version;
 mod past;
+pub mod position;
 mod progress;
 mod request;
 

@@ -40,6 +40,8 @@ impl Delivery {
 pub struct Progress {
     /// The last origin sequence that is stored here.
     pub stream_seq: u64,
+    /// The time of that message in the origin; 0 if it is unknown.
+    pub time_ns: i64,
     /// The last delivery sequence received from the consumer.
     pub consumer_seq: u64,
     /// Messages that the origin has yet to deliver.
@@ -63,6 +65,13 @@ impl Progress {
         self.consumer_seq = 0;
     }
 
+    /// Goes on after another sequence, without a message that tells its time.
+    pub fn move_to(&mut self, stream_seq: u64) {
+        if std::mem::replace(&mut self.stream_seq, stream_seq) != stream_seq {
+            self.time_ns = 0;
+        }
+    }
+
     /// Classifies a delivery. Only one that is to be stored advances the stream sequence.
     pub fn next(&mut self, delivery: &Delivery) -> Next {
         if delivery.deliveries > 1 {
@@ -84,6 +93,7 @@ impl Progress {
         }
         *self = Self {
             stream_seq: delivery.stream_seq,
+            time_ns: delivery.time_ns,
             consumer_seq: delivery.consumer_seq,
             lag: delivery.pending.saturating_sub(1),
         };

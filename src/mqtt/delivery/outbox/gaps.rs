@@ -11,6 +11,8 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Followed {
     last: u64,
+    /// A late delivery sets `last` back, as the first of a consumer that begins anew must.
+    highest: u64,
     /// The last one that has neither come nor been recalled; 0 if there is none.
     lost: u64,
     /// The stream sequence up to which it had all acks at the last recall.
@@ -22,6 +24,7 @@ impl Outbox {
     pub(crate) fn follow(&mut self, consumer: &str, consumer_seq: u64) {
         let has_skipped = self.update(consumer, |followed| {
             let last = std::mem::replace(&mut followed.last, consumer_seq);
+            followed.highest = followed.highest.max(consumer_seq);
             let has_skipped = consumer_seq > last.saturating_add(1);
             if has_skipped {
                 followed.lost = consumer_seq - 1;
@@ -38,7 +41,7 @@ impl Outbox {
     #[inline]
     pub(crate) fn is_outdated(&self, consumer: &Arc<str>, consumer_seq: u64, seq: u64) -> bool {
         self.followed.get(&**consumer).is_some_and(|followed| {
-            consumer_seq <= followed.last
+            consumer_seq <= followed.highest
                 && (seq <= followed.ack_floor || self.has_completed(&(consumer.clone(), seq)))
         })
     }
@@ -77,6 +80,7 @@ impl Outbox {
         if consumer_seq > 0 {
             self.update(consumer, |followed| {
                 (followed.last, followed.ack_floor) = (followed.last.max(consumer_seq), ack_floor);
+                followed.highest = followed.last;
                 if followed.lost <= consumer_seq {
                     followed.lost = 0;
                 }

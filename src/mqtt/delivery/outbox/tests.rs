@@ -250,6 +250,20 @@ fn late_deliveries_of_acked_messages_are_not_sent() {
 }
 
 #[test]
+fn a_late_delivery_is_not_sent_behind_another_late_one() {
+    let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
+    outbox.recalled("c", 2, 0);
+    arrive_exactly_once(&mut outbox, &mut sink, 3, 1);
+    arrive_exactly_once(&mut outbox, &mut sink, 4, 2);
+    assert!(outbox.received(sink.identifiers[1], &mut sink).is_some());
+    outbox.completed(sink.identifiers[1], &mut sink);
+    arrive_exactly_once(&mut outbox, &mut sink, 1, 1);
+    arrive_exactly_once(&mut outbox, &mut sink, 2, 2);
+    outbox.pump(&mut sink);
+    assert_eq!(sink.identifiers.len(), 2);
+}
+
+#[test]
 #[should_panic(expected = "it is sent twice")]
 fn known_issue_a_late_delivery_above_the_ack_floor_is_sent() {
     let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());

@@ -87,7 +87,7 @@ pub enum RestoreError {
     Build(#[from] BuildError),
     /// The state, a consumer or a configuration is not valid JSON.
     #[error("error in {0}: {1}")]
-    Json(String, serde_json::Error),
+    Json(String, json::DecodeError),
     /// The state of a consumer cannot be decoded.
     #[error("error in {0}: {1}")]
     State(String, DecodeError),

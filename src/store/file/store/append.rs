@@ -189,7 +189,11 @@ impl FileStore {
         if !fits {
             self.new_block()?;
         }
-        self.blocks.back_mut().ok_or(StoreError::Closed)
+        let block = self.blocks.back_mut().ok_or(StoreError::Closed)?;
+        if !block.has_all_lengths() {
+            block.check_lengths(&self.disk);
+        }
+        Ok(block)
     }
 
     /// Begins a new last block.
@@ -264,12 +268,26 @@ impl FileStore {
         self.blocks.back_mut().into_iter().for_each(MessageBlock::reuse_tail);
     }
 
+    /// Like [`FileStore::begin_sync`], without the oldest blocks if they are empty and wait for
+    /// [`FileStore::maintain`].
+    ///
+    /// # Errors
+    /// As that.
+    pub fn begin_sync_of_kept(&mut self) -> Result<SyncBatch, StoreError> {
+        let spent = self.blocks.iter().position(|block| block.messages > 0).filter(|_| self.spent);
+        self.writing(|store| store.sync_batch_from(spent.unwrap_or(0)))
+    }
+
     pub(super) fn sync_batch(&mut self) -> Result<SyncBatch, StoreError> {
+        self.sync_batch_from(0)
+    }
+
+    fn sync_batch_from(&mut self, first: usize) -> Result<SyncBatch, StoreError> {
         self.flush_last()?;
         // This batch may end before the last one does, and must not vouch for that one's files unsynced.
         let mut unsynced = self.syncing.upgrade().map(Arc::unwrap_or_clone).unwrap_or_default();
         let inherited = unsynced.files.len();
-        for block in &mut self.blocks {
+        for block in self.blocks.iter_mut().skip(first) {
             let is_new =
                 |file: &_| !unsynced.files[..inherited].iter().any(|it| Arc::ptr_eq(it, file));
             let file = block.take_unsynced(&self.disk)?.filter(is_new);

@@ -8,6 +8,7 @@ use super::super::compress::{self, Unpacked};
 use super::super::files::{Block, BlockError};
 use super::super::hash::KeyedHash;
 use super::super::layout;
+use super::super::lengths::LengthSums;
 use super::super::snapshot::{Consumer, SnapshotError, archive, write_block};
 use super::super::state::BlockState;
 use super::FileStore;
@@ -23,7 +24,7 @@ use std::path::PathBuf;
 pub struct Frozen {
     disk: Disk,
     state: StreamState,
-    blocks: Vec<(BlockState, BlockFile)>,
+    blocks: Vec<(BlockState, LengthSums, BlockFile)>,
     /// The folder of the links.
     links: PathBuf,
 }
@@ -45,7 +46,7 @@ impl FileStore {
         let mut frozen = Frozen { disk, state: self.short_state(), blocks: Vec::new(), links };
         for block in self.blocks.iter().filter(|block| block.messages > 0) {
             let file = frozen.hold(block.index)?;
-            frozen.blocks.push((block.state(), file));
+            frozen.blocks.push((block.state(), block.lengths, file));
         }
         Ok(frozen)
     }
@@ -84,17 +85,18 @@ impl Frozen {
         chunks: Chunks<'_>,
     ) -> Result<(), SnapshotError> {
         archive(&self.state, consumers, now_ns, chunks, |archive| {
-            for (state, file) in &self.blocks {
+            for (state, lengths, file) in &self.blocks {
                 let path = layout::block(&self.disk.dir, state.index);
                 let hash = KeyedHash::for_block(&self.disk.stream, state.index);
-                let raw = file.read_all()?;
+                let mut raw = file.read_all()?;
                 let (file_len, mut unpacked) = (raw.len() as u64, Vec::new());
                 let (is_plain, error) = match compress::decompress(&raw, &mut unpacked) {
                     Unpacked::Plain => (true, None),
                     Unpacked::Whole => (false, None),
                     Unpacked::Damaged(e) => (false, Some(BlockError::Compressed(e))),
                 };
-                let records = if is_plain { &raw } else { &unpacked };
+                let records = if is_plain { &mut raw } else { &mut unpacked };
+                lengths.expose_damage(records);
                 let block = Block { records, file_len, is_plain, error };
                 write_block(archive, &block, &hash, state, self.state.last_seq, path)?;
             }

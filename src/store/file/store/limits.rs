@@ -7,6 +7,7 @@ use super::FileStore;
 use super::remove::RemovalReason;
 use crate::base::long_step;
 use crate::model::{DiscardPolicy, StreamConfig};
+use crate::store::limits::{Limits, limit};
 use crate::store::message;
 use crate::store::stream::{Expired, Filter, NewMessage, StoreError};
 use std::ops::ControlFlow;
@@ -14,11 +15,6 @@ use std::ops::ControlFlow;
 const SECOND_NS: i64 = 1_000_000_000;
 /// All messages are read in order if one of this many exceeds its subject's limit.
 const SWEEP_FROM: u64 = 256;
-
-/// A limit; `None` if it is not positive.
-fn limit(value: i64) -> Option<u64> {
-    u64::try_from(value).ok().filter(|limit| *limit > 0)
-}
 
 /// Whether the limits of a configuration would remove messages.
 pub(super) fn removes(
@@ -43,28 +39,32 @@ pub(super) fn removes(
 
 impl FileStore {
     /// Checks the limits that reject a message under `DiscardPolicy::New`.
-    pub(super) fn check_limits(&mut self, new: &NewMessage<'_>) -> Result<(), StoreError> {
-        if self.config.discard != DiscardPolicy::New {
+    pub(super) fn check_limits(
+        &mut self,
+        new: &NewMessage<'_>,
+        limits: &Limits,
+    ) -> Result<(), StoreError> {
+        if limits.discard != DiscardPolicy::New {
             return Ok(());
         }
         // A new message replaces an old one if its subject is full.
         let mut replaced = None;
-        if let Some(max) = limit(self.config.max_msgs_per_subject)
+        if let Some(max) = limit(limits.max_msgs_per_subject)
             && let Some(id) = self.subjects.find(new.subject)
             && self.subjects.state(id).messages >= max
         {
-            if self.config.discard_new_per_subject && !message::is_rollup(new.headers) {
+            if limits.discard_new_per_subject && !message::is_rollup(new.headers) {
                 return Err(StoreError::MaxMsgsPerSubject);
             }
             replaced = Some(self.first_of(id)?);
         }
-        let max_msgs = limit(self.config.max_msgs);
+        let max_msgs = limit(limits.max_msgs);
         if replaced.is_none() && max_msgs.is_some_and(|max| self.totals.messages >= max) {
             return Err(StoreError::MaxMsgs);
         }
         let len = message_len(new.subject.len(), new.headers.len(), new.payload.len()) as u64;
         let too_large = |max| self.totals.bytes.saturating_add(len) > max;
-        if limit(self.config.max_bytes).is_some_and(too_large) {
+        if limit(limits.max_bytes).is_some_and(too_large) {
             let room = match replaced.flatten() {
                 Some(seq) => self.len_of(seq)?,
                 None => 0,

@@ -1,8 +1,7 @@
 //! Periodic work: writes the index, compacts blocks and frees memory.
 
 use super::super::hash::KeyedHash;
-use super::super::index;
-use super::super::layout;
+use super::super::{index, layout, lengths};
 use super::census::Census;
 use super::disk::{FILE_MODE, gone};
 use super::{FileStore, Folder, SyncBatch};
@@ -305,6 +304,9 @@ impl FileStore {
         // Write no empty file: its high sequence would also apply to sources configured later.
         let content = (!sources.0.is_empty()).then(|| sources.encode(next_seq));
         files.push((self.dir.join(layout::SOURCES), content));
+        let sums = self.blocks.iter().filter(|it| it.messages > 0).map(|it| (it.index, it.lengths));
+        let content = lengths::encode(sums, |body| self.sealed(body));
+        files.push((self.dir.join(layout::LENGTHS), content));
         if let Some(index) = self.encoded_index()? {
             files.push((self.disk.dir.join(layout::INDEX), Some(index)));
         }

@@ -2,11 +2,13 @@
 
 use super::super::block;
 use super::super::hash::{HASH_LEN, KeyedHash};
+use super::super::lengths::{LengthSums, has_odd_headers};
 use super::super::record::{
     self, EMPTY_LEN, Header, Kind, Record, RecordError, append_message, append_skipped,
     append_tombstone,
 };
 use super::super::state::{BlockState, Gaps};
+use super::super::subjects::Subjects;
 use super::body::Body;
 use super::census::Census;
 use super::disk::Disk;
@@ -59,6 +61,18 @@ pub(super) struct MessageBlock {
     pub census: Census,
     /// How many tombstones it has, if that is known.
     tombstones: Option<u64>,
+    /// The checksums for the lengths in its records, as far as they are known.
+    pub lengths: LengthSums,
+    /// Whether the file was compared with them.
+    verdict: Verdict,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Verdict {
+    Unknown,
+    Sound,
+    /// These messages have wrong lengths.
+    Damaged(Box<[u64]>),
 }
 
 impl MessageBlock {
@@ -91,6 +105,7 @@ impl MessageBlock {
         let mut block = Self::recovered(disk, &state, written, false);
         block.places = Places::empty();
         block.body.open = true;
+        (block.lengths.last_seq, block.verdict) = (last.0, Verdict::Sound);
         (block.census, block.tombstones) = (Census::empty(), Some(written / EMPTY_LEN as u64));
         block
     }
@@ -121,6 +136,8 @@ impl MessageBlock {
             postings: Cached::default(),
             census: Census::default(),
             tombstones: None,
+            lengths: LengthSums::default(),
+            verdict: Verdict::Unknown,
         }
     }
 
@@ -200,8 +217,20 @@ impl MessageBlock {
     ) -> Result<u64, StoreError> {
         let at = self.len();
         let NewMessage { subject, headers, payload, .. } = *new;
-        append_message(&mut self.body.tail, &self.hash, seq, time_ns, subject, headers, payload)
-            .map_err(|_| StoreError::TooLarge)?;
+        let hash = append_message(
+            &mut self.body.tail,
+            &self.hash,
+            seq,
+            time_ns,
+            subject,
+            headers,
+            payload,
+        )
+        .map_err(|_| StoreError::TooLarge)?;
+        if self.has_all_lengths() {
+            self.lengths.add(hash, subject.len(), headers.len());
+            self.lengths.last_seq = seq;
+        }
         if self.messages == 0 {
             self.first = (seq, time_ns);
             self.deleted.clear();
@@ -223,6 +252,9 @@ impl MessageBlock {
     pub fn append_skipped(&mut self, seq: u64, time_ns: i64) -> Result<(), StoreError> {
         append_skipped(&mut self.body.tail, &self.hash, seq, time_ns)
             .map_err(|_| StoreError::SequenceMismatch)?;
+        if self.has_all_lengths() {
+            self.lengths.last_seq = seq;
+        }
         if self.messages > 0 {
             self.deleted.insert_range(self.last.0 + 1, seq);
         } else {
@@ -251,6 +283,34 @@ impl MessageBlock {
     pub fn discard_unwritten(&mut self) {
         self.body.discard_unwritten();
         self.end_at(self.flushed);
+        self.verdict = Verdict::Unknown;
+    }
+
+    /// Whether the checksums for lengths cover all its messages, so that they can cover the next.
+    pub fn has_all_lengths(&self) -> bool {
+        self.lengths.last_seq == self.last.0
+    }
+
+    /// Compares the lengths in its records with their checksums, once. If they are sound, the checksums
+    /// cover all records from then on.
+    #[inline]
+    pub fn check_lengths(&mut self, disk: &Disk) {
+        if self.verdict == Verdict::Unknown {
+            self.read_lengths(disk);
+        }
+    }
+
+    #[cold]
+    fn read_lengths(&mut self, disk: &Disk) {
+        // Whoever needs a record of an unreadable file gets that error.
+        self.verdict = Verdict::Sound;
+        let Ok(mut records) = self.body.read_all(disk) else { return };
+        records.extend_from_slice(self.body.unwritten());
+        long_step::count(records.len() / BYTES_PER_UNIT);
+        match self.lengths.find_damage(&records) {
+            none if none.is_empty() => self.lengths = LengthSums::of(&records, self.last.0),
+            damaged => self.verdict = Verdict::Damaged(damaged.into()),
+        }
     }
 
     /// Closes the block for appending and frees the write buffer. Flush first.
@@ -306,11 +366,23 @@ impl MessageBlock {
     }
 
     /// Reads and verifies message `seq`; `None` if the block does not have it.
+    /// A subject that is not among the stream's `subjects` may have a wrong length.
     pub fn message<'a>(
         &'a mut self,
         disk: &'a mut Disk,
+        subjects: &Subjects,
         seq: u64,
     ) -> Result<Option<Record<'a>>, StoreError> {
+        let is_odd = |it: Record<'_>| has_odd_headers(&it) || subjects.find(it.subject).is_none();
+        if self.verdict == Verdict::Unknown
+            && self.lengths.cover_any()
+            && self.peek(disk, seq)?.is_some_and(is_odd)
+        {
+            self.check_lengths(disk);
+        }
+        if matches!(&self.verdict, Verdict::Damaged(all) if all.contains(&seq) && self.holds(seq)) {
+            return Err(StoreError::BadMessage(seq));
+        }
         self.record(disk, seq, Record::decode)
     }
 
@@ -431,6 +503,11 @@ impl MessageBlock {
         let record = self.body.read(disk, at, Part::Whole)?;
         let len = Header::decode(record).map_err(|_| StoreError::BadMessage(seq))?.len;
         let mut record = record.get(..len).ok_or(StoreError::BadMessage(seq))?.to_vec();
+        if let Ok(old) = Record::decode_unverified(&record)
+            && seq <= self.lengths.last_seq
+        {
+            self.lengths.remove(&old);
+        }
         let mut noise = vec![0; len - EMPTY_LEN];
         disk.env.entropy(&mut noise);
         record::erase(&mut record, &self.hash, seq, &noise);
@@ -520,6 +597,9 @@ impl MessageBlock {
             let beyond: Vec<u64> = self.deleted.iter_from(last.0.saturating_add(1)).collect();
             beyond.into_iter().for_each(|seq| _ = self.deleted.remove(seq));
         }
+        if self.has_all_lengths() {
+            self.lengths.last_seq = last.0;
+        }
         (self.last, self.flushed) = (last, last);
     }
 
@@ -531,13 +611,19 @@ impl MessageBlock {
         packed: bool,
     ) -> Result<(), StoreError> {
         self.unsynced = false;
+        // Records with wrong lengths fail their own hash by now.
+        (self.lengths, self.verdict) = (LengthSums::of(&records, self.last.0), Verdict::Sound);
         Ok(self.body.replace(disk, records, packed)?)
     }
 
-    /// All records, including buffered ones.
+    /// All records, including buffered ones. Those with wrong lengths fail their hash.
     pub fn records(&mut self, disk: &mut Disk) -> Result<Vec<u8>, StoreError> {
         self.flush(disk)?;
-        Ok(self.body.read_all(disk)?)
+        let mut records = self.body.read_all(disk)?;
+        if self.verdict != Verdict::Sound {
+            self.lengths.expose_damage(&mut records);
+        }
+        Ok(records)
     }
 
     /// Visits the intact records of messages, removed ones too.

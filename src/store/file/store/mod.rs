@@ -198,11 +198,23 @@ impl FileStore {
         write: impl FnOnce(&mut Self) -> Result<R, StoreError>,
     ) -> Result<R, StoreError> {
         self.check_writable()?;
+        // An index of another server may have any counts.
+        let was_sound = self.are_counts_sound();
         let written = write(self);
+        let is_sound = !was_sound || written.is_err() || self.are_counts_sound();
+        assert!(is_sound, "the counts of messages agree with their sequences");
         if let Err(StoreError::Io(e)) = &written {
             self.fail(e);
         }
         written
+    }
+
+    fn are_counts_sound(&self) -> bool {
+        let Totals { messages, first_seq, last_seq, .. } = self.totals;
+        messages <= last_seq.saturating_add(1).saturating_sub(first_seq)
+            && self.blocks.back().is_none_or(|block| {
+                block.messages == 0 || block.messages <= messages && block.last.0 <= last_seq
+            })
     }
 
     /// Reports that stored messages could not be made durable. The store then accepts no more

@@ -6,12 +6,12 @@ use super::super::convert::{self, ConvertError, Converted, Converter};
 use super::super::crypt::KeyRing;
 use super::super::files::{self, FileError};
 use super::super::hash::KeyedHash;
-use super::super::layout;
 use super::super::record::{Kind, Record};
 use super::super::recover::{self, IndexUse, RecoverError, Recovered};
 use super::super::repair::{self, Fix, Purge};
 use super::super::staged::Staged;
 use super::super::state::{BlockState, Gaps};
+use super::super::{layout, lengths};
 use super::FileStore;
 use super::disk::Disk;
 use super::limits;
@@ -87,35 +87,37 @@ impl From<FileError> for OpenError {
 /// Refuses a configuration that belongs to another stream. Also refuses an unencrypted one that
 /// does not match its checksum if its limits would remove messages, because it may be damaged.
 /// Upstream's crash between writing the two files leaves such a mismatch, so a configuration that
-/// removes nothing is accepted. Upstream refuses every mismatch.
+/// removes nothing is accepted. Upstream refuses every mismatch. Returns whether the stream is known to
+/// have several replicas.
 fn check_config(
     fs: &dyn Fs,
     dir: &Path,
     keys: Option<&KeyRing>,
     now_ns: i64,
-) -> Result<(), OpenError> {
+) -> Result<bool, OpenError> {
     let (path, name) = (dir.join(layout::META), recover::name(dir));
     // A configuration that is not readable yet may be in the middle of a conversion.
-    let Ok(meta) = files::meta(fs, dir, &name, &name, keys) else { return Ok(()) };
+    let Ok(meta) = files::meta(fs, dir, &name, &name, keys) else { return Ok(false) };
     let Ok(FileStreamInfo { config, .. }) = FileStreamInfo::decode(&meta.content) else {
-        return Ok(());
+        return Ok(false);
     };
+    let is_replicated = config.num_replicas > 1;
     if config.name != name {
         return Err(RecoverError::Name { path, name: config.name }.into());
     }
     if meta.sum_matches || meta.key.is_some() {
-        return Ok(());
+        return Ok(is_replicated);
     }
     let next_sum = files::read_if_there(fs, &dir.join(layout::NEXT_META_SUM))?;
     if next_sum == Some(KeyedHash::named(&name).hex(&meta.content).into_bytes()) {
-        return Ok(());
+        return Ok(is_replicated);
     }
     // A usual recovery would apply the limits in question.
     let found = recover::salvage(fs, dir, &name, keys)?;
     if limits::removes(&config, &found.totals, &found.subjects, now_ns) {
         return Err(OpenError::Limits(path));
     }
-    Ok(())
+    Ok(is_replicated)
 }
 
 fn begin_at(mut builder: Builder<'_>, first_seq: u64) -> Result<Builder<'_>, BuildError> {
@@ -188,7 +190,8 @@ impl FileStore {
     }
 
     /// Opens a stream's directory, whose name must be the stream's. Repairs damage or sets it
-    /// aside, and reports it. Removes messages that the limits exclude at `now_ns`.
+    /// aside, and reports it. Removes messages that the limits exclude at `now_ns`; with several
+    /// replicas, only those that had expired when the last one came, since the log tells the time.
     ///
     /// # Errors
     /// If the directory is not a stream directory, belongs to another stream, or cannot be read
@@ -212,7 +215,7 @@ impl FileStore {
         let mut entropy = |buf: &mut [u8]| env.entropy(buf);
         let mut converted = Converted::default();
         let keys = options.keys.as_deref();
-        check_config(env.fs(), dir, keys, now_ns)?;
+        let is_replicated = check_config(env.fs(), dir, keys, now_ns)?;
         if keys.is_some() {
             let mut converter = Converter { fs: env.fs(), keys, entropy: &mut entropy };
             converted = converter.stream(dir)?;
@@ -220,7 +223,8 @@ impl FileStore {
             convert::check_interrupted(env.fs(), dir, None)?;
         }
         let mut place = Place { fs: env.fs(), dir, keys, entropy: &mut entropy };
-        let repaired = repair::repair(&mut place, false, Some(now_ns), on_damage)?;
+        let at_ns = if is_replicated { recover::AT_LAST_MESSAGE } else { now_ns };
+        let repaired = repair::repair(&mut place, false, Some(at_ns), on_damage)?;
         let Recovered {
             info, totals, blocks, subjects, index, messages_dir, key, unexplained, ..
         } = repaired.stream;
@@ -289,7 +293,7 @@ impl FileStore {
         store.enforce_totals()?;
         store.enforce_subjects()?;
         // Subject delete markers need the running stream, so defer expiry if they are on.
-        if !store.writes_delete_markers() {
+        if !store.writes_delete_markers() && !is_replicated {
             store.expire_at(now_ns)?;
         }
         store.effects = Effects::default();
@@ -319,6 +323,7 @@ impl FileStore {
     fn take_blocks(&mut self, recovered: Vec<BlockState>, unsynced: bool) -> Result<(), OpenError> {
         let present = recover::blocks(&recover::list(self.disk.env.fs(), &self.disk.dir)?);
         let mut recovered = recovered.into_iter().peekable();
+        let lengths = lengths::read(self.disk.env.fs(), &self.dir, self.key.as_ref())?;
         let mut last = (0, 0);
         for index in present {
             while recovered.peek().is_some_and(|state| state.index < index) {
@@ -343,6 +348,7 @@ impl FileStore {
             let (written, packed) = self.disk.look_at_block(index).map_err(StoreError::Io)?;
             let mut block = MessageBlock::recovered(&self.disk, &state, written, packed);
             block.unsynced = unsynced;
+            block.lengths = lengths.get(&index).copied().unwrap_or_default();
             self.blocks.push_back(block);
         }
         if let Some(block) = self.blocks.back_mut() {

@@ -6,7 +6,7 @@ use super::FileStore;
 use super::disk::{Disk, gone};
 use super::message_block::{MessageBlock, Stamp};
 use super::remove::Gone;
-use crate::base::fs::File;
+use crate::base::fs::{File, OpenMode};
 use crate::base::long_step;
 use crate::base::tasks::for_each_in_parallel;
 use crate::ds::expiries::Expiries;
@@ -24,6 +24,8 @@ use std::sync::{Arc, Weak};
 
 /// `compact` rewrites a mostly dead block at once if its file is larger than this.
 const COMPACT_LEN: u64 = 2 << 20;
+/// The most files that a purge frees in the background. Each takes a descriptor until then.
+const FREED_LATER_MAX: usize = 64;
 
 impl FileStore {
     /// Removes all messages, so that the next sequence is at least `next`. Returns their number.
@@ -101,13 +103,22 @@ impl FileStore {
         Ok(block)
     }
 
-    /// Removes the old folder. Freeing a file may wait for the disk, so several go at a time.
+    /// Removes the old folder. Freeing a file takes long, and happens only when it is closed: so another
+    /// thread closes them, unless the room is needed now.
     fn remove_trash(&self) -> io::Result<()> {
         let (env, trash) = (&self.disk.env, self.dir.join(layout::PURGED_MESSAGES));
         let files = env.fs().read_dir(&trash).unwrap_or_default();
+        let later = if env.space().is_tight() { 0 } else { FREED_LATER_MAX };
+        let mode = OpenMode { pinned: true, ..OpenMode::default() };
+        let open = files.iter().take(later).filter_map(|file| env.fs().open(file, mode).ok());
+        let open = Vec::from_iter(open);
         // The last step reports what stays.
         for_each_in_parallel(env, &files, |file| _ = env.fs().remove_file(file));
-        self.disk.remove_left(&trash)
+        let removed = self.disk.remove_left(&trash);
+        if open.len() > 1 {
+            env.thread("disk", move || drop(open));
+        }
+        removed
     }
 
     /// Creates the folder `dir`, and in it the next block, durably and with nothing but `last`.

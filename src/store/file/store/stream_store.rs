@@ -6,6 +6,7 @@ use super::remove::RemovalReason;
 use super::sweep::SOON;
 use crate::model::{RetentionPolicy, SimpleState, StorageType, StreamConfig, StreamState};
 use crate::store::ids::{Ids, KnownId};
+use crate::store::limits::Limits;
 use crate::store::lookahead::Lookahead;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
@@ -24,7 +25,7 @@ impl FileStore {
         }
         self.touch(at);
         let Some(block) = self.blocks.get_mut(at) else { return Ok(false) };
-        match block.message(&mut self.disk, seq) {
+        match block.message(&mut self.disk, &self.subjects, seq) {
             Ok(Some(r)) => out.set_parts(seq, r.time_ns, r.subject, r.headers, r.payload),
             Ok(None) => return Ok(false),
             Err(e) => {
@@ -92,9 +93,13 @@ impl StreamStore for FileStore {
         self.totals.last_seq
     }
 
-    fn admit(&mut self, message: &NewMessage<'_>) -> Result<(), StoreError> {
+    fn limits(&self) -> Limits {
+        Limits::of(&self.config)
+    }
+
+    fn admit(&mut self, message: &NewMessage<'_>, limits: &Limits) -> Result<(), StoreError> {
         self.check_writable()?;
-        self.check_limits(message)
+        self.check_limits(message, limits)
     }
 
     fn store(&mut self, message: NewMessage<'_>, now_ns: i64) -> Result<u64, StoreError> {
@@ -111,7 +116,7 @@ impl StreamStore for FileStore {
     ) -> Result<(), StoreError> {
         self.check_writable()?;
         if check {
-            self.check_limits(&message)?;
+            self.check_limits(&message, &self.limits())?;
         }
         let seq = self.next_seq(seq)?;
         self.writing(|store| store.store_message(&message, seq, time_ns))
@@ -121,6 +126,18 @@ impl StreamStore for FileStore {
         self.check_writable()?;
         let seq = self.next_seq(seq)?;
         self.writing(|store| store.skip_messages(seq, 1, now_ns, no_interest))?;
+        Ok(seq)
+    }
+
+    fn skip_with_id(&mut self, message: NewMessage<'_>, time_ns: i64) -> Result<u64, StoreError> {
+        self.check_writable()?;
+        let seq = self.next_seq(0)?;
+        // A start reads the ids from the records. This one must not evict others.
+        let outer = self.deferred.replace(Vec::new());
+        let stored = self.writing(|store| store.store_message(&message, seq, time_ns));
+        self.deferred = outer;
+        stored?;
+        self.writing(|store| store.remove_one(seq, RemovalReason::Replaced))?;
         Ok(seq)
     }
 

@@ -304,8 +304,14 @@ impl Origin {
             }
             Err((failed, error)) => {
                 state.progress = places[failed].0;
-                self.log_refusal(&error, state.progress.stream_seq);
-                self.again(state, now);
+                if error == errors::CLUSTER_NOT_LEADER {
+                    // The stream is between two groups or terms. Its leader starts the origin again.
+                    state.phase = Phase::Stopped;
+                    state.drop_unstored();
+                } else {
+                    self.log_refusal(&error, state.progress.stream_seq);
+                    self.again(state, now);
+                }
                 None
             }
         }

@@ -27,12 +27,15 @@ use crate::model::StreamSource;
 use crate::store::sources::SourceState;
 use crate::wire::transform::Transform;
 use backlog::Backlog;
+use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The sids of the API response and delivery subscriptions.
 const ANSWER: &[u8] = b"answer";
 const MESSAGE: &[u8] = b"message";
+/// The sid of the advisories about the origin's elections.
+const ELECTED: &[u8] = b"elected";
 /// The delay of the first request, which lets streams that start together open first.
 const FIRST: Duration = Duration::from_millis(50);
 /// The minimum time between two requests.
@@ -70,8 +73,8 @@ pub(super) struct State {
     begin: Start,
     pub heard: Option<Mono>,
     pub error: Option<ApiError>,
-    /// The mirror's origin was recreated, so the mirror has messages of both streams.
-    pub is_mixed: bool,
+    /// Why a mirror has other messages than its origin.
+    pub divergence: Option<Divergence>,
     /// Distinguishes the origin from a later stream of the same name.
     identity: String,
     /// Messages that arrived before the API response. Storing them needs the stream identity from
@@ -104,6 +107,14 @@ impl State {
             **backlog = Backlog::default();
         }
     }
+}
+
+/// What has given an origin's sequences to other messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Divergence {
+    Recreated,
+    /// A power cut, or the restore of an older backup.
+    LostMessages,
 }
 
 /// The state of the connection to the origin.
@@ -141,7 +152,7 @@ impl Origin {
             begin: Start::configured(&source),
             heard: None,
             error: None,
-            is_mixed: false,
+            divergence: None,
             identity: String::new(),
             early: None,
             backlog: None,
@@ -230,7 +241,7 @@ impl Origin {
             state.phase = Phase::Stopped;
             state.drop_unstored();
         }
-        self.listen(&[]);
+        self.listen_only(&[]);
     }
 
     /// The subject that deletes the consumer.
@@ -248,7 +259,7 @@ impl Origin {
             let mut state = self.state.lock();
             state.phase = Phase::Releasing;
             let reply = self.reply_subject(&mut state.rng);
-            self.listen(&[(&reply, ANSWER)]);
+            self.listen_only(&[(&reply, ANSWER)]);
             self.post(posts, self.delete_subject().as_bytes(), &reply, b"", b"");
         });
         // The wait only serves a warning. Streams that come and go must not pile up their origins.
@@ -272,7 +283,7 @@ impl Origin {
     /// Ends a release, and warns if a consumer may be left behind.
     fn released(&self, state: &mut State, problem: Option<&str>) {
         let was = std::mem::replace(&mut state.phase, Phase::Stopped);
-        self.listen(&[]);
+        self.listen_only(&[]);
         if let Some(problem) = problem.filter(|_| was == Phase::Releasing && state.is_durable) {
             self.warn(format_args!(
                 "Cleanup of {} consumer '{} > {}' failed for stream '{} > {}': {problem}",
@@ -313,8 +324,25 @@ impl Origin {
         }
     }
 
-    /// Replaces all subscriptions with these.
+    /// Replaces all subscriptions with these, and with one to the elections of an origin in this cluster.
     fn listen(&self, subjects: &[(&str, &[u8])]) {
+        let elections = format!("$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.{}", self.source.name);
+        let elections = self.is_in_cluster().then_some((&*elections, ELECTED));
+        self.listen_only(&Vec::from_iter(subjects.iter().copied().chain(elections)));
+    }
+
+    /// Has a new leader of the origin asked soon, unless the consumer has outlived the last one.
+    fn note_election(self: &Arc<Self>, state: &mut State, now: Mono) {
+        state.link.note_election(now);
+        match state.phase {
+            Phase::Backoff(_) | Phase::Requested | Phase::Following => {
+                self.arm(state, now.after(link::AFTER_ELECTION));
+            }
+            Phase::Stopped | Phase::Releasing => {}
+        }
+    }
+
+    fn listen_only(&self, subjects: &[(&str, &[u8])]) {
         let sublist = &self.account.sublist;
         for sub in self.endpoint().take_subs(false) {
             sublist.remove(&sub);
@@ -416,6 +444,10 @@ impl Service for Origin {
                 kind.iter().for_each(|arrival| self.answered(state, arrival, now, posts));
                 continue;
             }
+            if kind[0].sub.sid() == ELECTED {
+                self.note_election(state, now);
+                continue;
+            }
             let messages = kind.iter().map(Incoming::new);
             // An operator's consumer may still deliver from before its reset, so those messages are
             // dropped.
@@ -450,6 +482,15 @@ impl Timed for Origin {
         }
         state.armed = None;
         self.look(state, now);
+        let alive_at = if state.phase == Phase::Following { state.heard } else { state.asked };
+        match state.link.check_election(now, alive_at) {
+            ControlFlow::Continue(Some(at)) => self.arm(state, at),
+            ControlFlow::Break(()) if !matches!(state.phase, Phase::Stopped | Phase::Releasing) => {
+                state.fails = 0;
+                self.again(state, now);
+            }
+            _ => {}
+        }
         match state.phase {
             Phase::Backoff(at) if at <= now => self.request_consumer(state, now, posts),
             Phase::Backoff(at) => self.arm(state, at),

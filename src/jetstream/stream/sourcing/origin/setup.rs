@@ -1,16 +1,17 @@
 //! Requests the consumer at the origin, and reads the response.
 
-use super::{ANSWER, MESSAGE, Origin, Phase, State};
+use super::{ANSWER, Divergence, MESSAGE, Origin, Phase, State};
 use crate::base::limits::SOURCE_TEXT_MAX;
 use crate::base::{Mono, json};
 use crate::broker::{Arrival, Posts};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::sourcing::origin_version;
-use crate::jetstream::stream::sourcing::progress::Progress;
+use crate::jetstream::stream::sourcing::position::{
+    RESTORED_SEQUENCE, STREAM_IDENTITY, TIME_BEFORE, number,
+};
 use crate::jetstream::stream::sourcing::request::{
     Answer, Features, Refusal, Requester, SILENCE, Start,
 };
-use crate::jetstream::stream::{STREAM_IDENTITY, TIME_BEFORE};
 use crate::model::{AckPolicy, ConsumerConfig};
 use crate::wire::headers;
 use std::sync::Arc;
@@ -46,6 +47,10 @@ impl Origin {
             Features::Identity => {
                 let identity = state.identity.as_bytes();
                 headers::append(&mut headers, STREAM_IDENTITY.as_bytes(), identity);
+                if state.progress.time_ns > 0 {
+                    let time = state.progress.time_ns.to_string();
+                    headers::append(&mut headers, TIME_BEFORE.as_bytes(), time.as_bytes());
+                }
             }
             Features::Sourcing if self.is_mirror => {
                 headers::append(&mut headers, STREAM_IDENTITY.as_bytes(), b"");
@@ -88,12 +93,7 @@ impl Origin {
         };
         if let Some(Refusal { code, err_code, description }) = answer.error {
             if err_code == errors::consumer_stream_identity_mismatch("").err_code {
-                // The origin was recreated, so read it from the start.
-                self.report_recreated();
-                state.identity.clear();
-                state.progress = Progress::default();
-                state.begin = Start::configured(&self.source);
-                return self.again(state, now);
+                return self.follow_successor(state, arrival, now);
             }
             let of_older = [errors::REQUIRED_API_LEVEL, errors::invalid_json("")];
             let is_older = of_older.iter().any(|error| error.err_code == err_code);
@@ -109,25 +109,20 @@ impl Origin {
             return self.refused(state, error, now);
         }
         (state.error, state.fails, state.stalls) = (None, 0, 0);
+        let start_seq = answer.config.as_ref().map_or(0, |config| config.opt_start_seq);
         state.is_durable = answer.config.is_some_and(|config| !config.durable_name.is_empty());
-        if let Some(identity) = headers::value(arrival.headers, STREAM_IDENTITY.as_bytes()) {
-            let identity = cut(&String::from_utf8_lossy(identity)).to_owned();
-            let is_new = !state.identity.is_empty() && state.identity != identity;
-            if is_new && !self.is_restored(state, arrival) {
-                self.report_recreated();
-                state.is_mixed = self.is_mirror;
-                if !self.is_mirror {
-                    // The requested start sequence belonged to the old stream.
-                    state.identity = identity;
-                    state.progress = Progress::default();
-                    state.begin = match Start::configured(&self.source) {
-                        // The last request moved an operator's consumer to the old position, so
-                        // move it back.
-                        Start::All if self.source.consumer.is_some() => Start::Seq(1),
-                        configured => configured,
-                    };
-                    return self.again(state, now);
-                }
+        if let Some(identity) = identity_in(arrival) {
+            let is_successor = !state.identity.is_empty() && state.identity != identity;
+            if self.is_mirror {
+                self.compare_last_message(state, arrival, is_successor);
+            } else if is_successor {
+                return self.follow_successor(state, arrival, now);
+            } else if state.progress.time_ns > 0
+                && number(arrival.headers, TIME_BEFORE)
+                    .is_some_and(|it: i64| it != state.progress.time_ns)
+            {
+                // The origin has lost that message, and starts the consumer at the first new one.
+                state.progress.move_to(state.progress.stream_seq.min(start_seq.wrapping_sub(1)));
             }
             state.identity = identity;
         }
@@ -136,7 +131,7 @@ impl Origin {
         // `delivered` gives the start position only before the first delivery.
         if answer.delivered.consumer_seq == 0 {
             let begins = answer.delivered.stream_seq;
-            state.progress.stream_seq = state.progress.stream_seq.max(begins);
+            state.progress.move_to(state.progress.stream_seq.max(begins));
             if self.is_mirror
                 && let Some(stream) = self.stream.upgrade()
             {
@@ -151,12 +146,40 @@ impl Origin {
         }
     }
 
-    /// Whether a mirror's origin has the very message that the mirror stored last.
-    fn is_restored(&self, state: &State, answer: &Arrival<'_>) -> bool {
-        let theirs =
-            headers::value(answer.headers, TIME_BEFORE.as_bytes()).filter(|_| self.is_mirror);
+    /// Has a source go on with the stream that has replaced its origin: from the start, or after what
+    /// it has read of the backup.
+    fn follow_successor(self: &Arc<Self>, state: &mut State, answer: &Arrival<'_>, now: Mono) {
+        let restored_seq = number(answer.headers, RESTORED_SEQUENCE).unwrap_or(0);
+        if restored_seq == 0 {
+            self.report_recreated();
+        }
+        state.progress.move_to(state.progress.stream_seq.min(restored_seq));
+        state.identity = identity_in(answer).unwrap_or_default();
+        state.begin = match Start::configured(&self.source) {
+            // The last request moved an operator's consumer to the old position, so move it back.
+            Start::All if self.source.consumer.is_some() => Start::Seq(1),
+            configured => configured,
+        };
+        self.again(state, now);
+    }
+
+    /// Notes if a mirror's origin does not have the very message that the mirror stored last.
+    fn compare_last_message(&self, state: &mut State, answer: &Arrival<'_>, is_successor: bool) {
         let own = || self.stream.upgrade()?.time_of(state.progress.stream_seq);
-        theirs.is_some_and(|theirs| own().is_some_and(|own| own.as_bytes() == theirs))
+        let times = number::<i64>(answer.headers, TIME_BEFORE).and_then(|it| Some((it, own()?)));
+        match times.map(|(theirs, own)| theirs == own) {
+            Some(true) => {}
+            _ if is_successor => {
+                self.report_recreated();
+                state.divergence = Some(Divergence::Recreated);
+            }
+            Some(false) if state.divergence.is_none() => {
+                let (name, error) = (&self.stream_name, self.diverged(Divergence::LostMessages));
+                self.warn(format_args!("JetStream stream '{name}': {}", error.description));
+                state.divergence = Some(Divergence::LostMessages);
+            }
+            _ => {}
+        }
     }
 
     /// Checks that the response describes a usable consumer.
@@ -197,6 +220,11 @@ impl Origin {
             "JetStream source stream {name:?} for stream '{stream}' was recreated"
         ));
     }
+}
+
+fn identity_in(answer: &Arrival<'_>) -> Option<String> {
+    let identity = headers::value(answer.headers, STREAM_IDENTITY.as_bytes())?;
+    Some(cut(&String::from_utf8_lossy(identity)).to_owned())
 }
 
 /// What a source keeps of a text from its origin, which any client can play.

@@ -1,9 +1,6 @@
 //! JSON as Go's decoder accepts it. Error messages match Go's, which operators know from the log.
 
-mod typed;
-
 use crate::base::text::quote;
-pub use typed::{DecodeError, Decoder, Raw};
 
 /// Documents with deeper nesting are refused.
 const DEPTH_MAX: usize = 10_000;

@@ -1,0 +1,162 @@
+//! What the servers of a cluster tell each other four times a second, and what follows from their silence.
+
+use crate::base::Mono;
+use crate::base::sorted::SortedMap;
+use crate::raft::wire::PeerId;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The time between two pulses.
+pub const INTERVAL: Duration = Duration::from_millis(250);
+/// What a pulse says holds for this long.
+const HOLDS: Duration = INTERVAL.saturating_mul(4);
+/// Another server has to reach more servers for this long, since routes do not come up at once.
+const REACHES_MORE_FOR: Duration = Duration::from_secs(1);
+
+/// The state of a server.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pulse {
+    /// Its peer id.
+    pub from: String,
+    /// Its disk has no room for messages.
+    pub full: bool,
+    /// Its disk takes no writes.
+    pub stalled: bool,
+    /// The servers of its cluster whose pulses reach it.
+    pub hears: Vec<String>,
+    /// How many streams and consumers it leads, if it takes more.
+    pub leads: Option<[usize; 2]>,
+}
+
+#[derive(Debug)]
+struct Heard {
+    pulse: Pulse,
+    at: Mono,
+    /// The time since then in which this server was listening.
+    silence: Duration,
+    /// Since when it hears all that this server does, and more.
+    reaches_more: Option<Mono>,
+}
+
+/// The last pulse of each other server, until it is lost.
+#[derive(Debug, Default)]
+pub struct Pulses {
+    near: SortedMap<PeerId, Heard>,
+    /// Servers of other clusters only send pulses while their disks fail. Until when each is full.
+    full_afar: SortedMap<PeerId, Mono>,
+    /// When a server of this cluster last came or went.
+    changed: Mono,
+}
+
+impl Pulses {
+    /// Takes the pulse of a server in the cluster of `own`.
+    pub fn record(&mut self, now: Mono, own: PeerId, from: PeerId, pulse: Pulse) {
+        let hears = |id: &PeerId| pulse.hears.iter().any(|it| it.as_bytes() == id.0);
+        let others = self.near.keys().filter(|id| **id != from);
+        let reaches_more =
+            pulse.hears.len() > others.clone().count() + 1 && others.chain([&own]).all(hears);
+        let before = self.near.get(&from).map(|it| it.reaches_more);
+        let reaches_more = reaches_more.then(|| before.flatten().unwrap_or(now));
+        self.near.insert(from, Heard { pulse, at: now, silence: Duration::ZERO, reaches_more });
+        if before.is_none() {
+            self.changed = now;
+        }
+    }
+
+    /// Takes the pulse of a server in another cluster.
+    pub fn record_afar(&mut self, now: Mono, from: PeerId, pulse: &Pulse) {
+        self.full_afar.retain(|_, until| now < *until);
+        if pulse.full {
+            self.full_afar.insert(from, now.after(HOLDS));
+        }
+    }
+
+    /// Counts an [`INTERVAL`] in which this server has listened. Returns those that have been silent for longer
+    /// than `timeout`. The clock would also count a pause of this server.
+    pub fn listen(&mut self, timeout: Duration) -> Vec<PeerId> {
+        let silent = self.near.iter().filter(|(_, it)| it.silence >= timeout).map(|(id, _)| *id);
+        let silent = silent.collect();
+        self.near.values_mut().for_each(|it| it.silence += INTERVAL);
+        silent
+    }
+
+    /// Shortens the silence of a server that has shown otherwise that it is up.
+    pub fn excuse(&mut self, peer: PeerId, silence: Duration) {
+        self.near.get_mut(&peer).into_iter().for_each(|it| it.silence = silence);
+    }
+
+    /// Forgets a server until its next pulse.
+    pub fn lose(&mut self, now: Mono, peer: PeerId) {
+        if self.near.remove(&peer).is_some() {
+            self.changed = now;
+        }
+    }
+
+    fn recent(&self, now: Mono) -> impl Iterator<Item = (PeerId, &Heard)> {
+        let is_recent = move |(_, it): &(&PeerId, &Heard)| now.since(it.at) < HOLDS;
+        self.near.iter().filter(is_recent).map(|(id, it)| (*id, it))
+    }
+
+    /// See [`Pulse::hears`].
+    pub fn heard(&self, now: Mono) -> impl Iterator<Item = PeerId> {
+        self.recent(now).map(|(id, _)| id)
+    }
+
+    /// The servers whose disks are full.
+    pub fn full(&self, now: Mono) -> impl Iterator<Item = PeerId> {
+        let afar = self.full_afar.iter().filter(move |(_, until)| now < **until).map(|(id, _)| *id);
+        self.recent(now).filter(|(_, it)| it.pulse.full).map(|(id, _)| id).chain(afar)
+    }
+
+    /// The servers that reach one from which a cut link separates this server.
+    pub fn better_connected(&self, now: Mono) -> Vec<PeerId> {
+        let lasts =
+            |it: &Heard| it.reaches_more.is_some_and(|at| now.since(at) >= REACHES_MORE_FOR);
+        self.recent(now).filter(|(_, it)| lasts(it)).map(|(id, _)| id).collect()
+    }
+
+    /// The servers that take more groups to lead, with [`Pulse::leads`].
+    pub fn takers(&self, now: Mono) -> impl Iterator<Item = (PeerId, [usize; 2])> {
+        self.recent(now).filter_map(|(id, it)| Some((id, it.pulse.leads?)))
+    }
+
+    /// For how long the same servers have been in reach.
+    pub fn steady_for(&self, now: Mono) -> Duration {
+        now.since(self.changed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pulse(hears: &[PeerId]) -> Pulse {
+        Pulse { hears: hears.iter().map(PeerId::to_string).collect(), ..Pulse::default() }
+    }
+
+    #[test]
+    fn silence_counts_only_while_this_server_listens() {
+        let ([own, other], mut pulses) = (["a", "b"].map(PeerId::of_server), Pulses::default());
+        pulses.record(Mono(0), own, other, pulse(&[own]));
+        let rounds = (0..).position(|_| pulses.listen(5 * INTERVAL) == [other]);
+        assert_eq!(rounds, Some(5));
+        pulses.excuse(other, INTERVAL);
+        assert!(pulses.listen(5 * INTERVAL).is_empty());
+    }
+
+    #[test]
+    fn a_cut_link_differs_from_a_dead_server() {
+        let [own, middle, far] = ["a", "b", "c"].map(PeerId::of_server);
+        for (is_cut, better) in [(true, vec![middle]), (false, vec![])] {
+            let (mut pulses, mut now) = (Pulses::default(), Mono(0));
+            for round in 0..8 {
+                now = now.after(INTERVAL);
+                let hears = if is_cut || round < 3 { vec![own, far] } else { vec![own] };
+                pulses.record(now, own, middle, pulse(&hears));
+                assert!(round >= 4 || pulses.better_connected(now).is_empty());
+            }
+            assert_eq!(pulses.better_connected(now), better);
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! The limits and the time by which a replica removes messages. Both come from its group's log.
+//!
+//! The table of assignments reaches each server at another time, and clocks differ. So the leader
+//! stamps each message with the limits by which it is stored, and a store's limits are those of the
+//! last stamp. Between messages, a tick carries new limits, or the time up to which messages expire.
+//! Whether a message is refused is up to the leader alone, which goes by its table.
+//!
+//! Upstream's leaders, and ours before stamps, leave it to each follower's table and clock.
+
+use super::timers::Task;
+use super::{Stream, Turn};
+use crate::jetstream::stream::replica::Message;
+use crate::store::limits::Limits;
+use crate::store::stream::{NO_TIME, StoreError};
+use std::sync::Arc;
+
+/// How soon a follower looks again whether it has to go by its own view.
+const AGAIN_NS: i64 = 1_000_000_000;
+
+/// Whether a leader's table has every update that an earlier leader has put into the log. Streams
+/// elect their leaders without a meta leader, so a table can be of any age.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TableAge {
+    #[default]
+    Unknown,
+    /// The leader is asking the meta leader.
+    Asked,
+    Current,
+}
+
+impl Stream {
+    /// Whether the log has yet to bring the limits of the configuration to this replica.
+    /// If so, the replica is told of the next tick.
+    pub(in crate::jetstream::stream) fn awaits_limits(&self) -> bool {
+        let (mut state, limits) = (self.lock(), Limits::of(&self.config()));
+        let stored = state.store.get().limits();
+        let leading = state.ingest.pipeline.as_mut().and_then(|it| it.leading.as_mut());
+        leading.is_some_and(|leading| {
+            leading.is_tick_awaited = leading.limits != limits || stored != limits;
+            leading.is_tick_awaited
+        })
+    }
+
+    /// As the leader, proposes a tick at which each replica sends its digest to the inbox of `token`.
+    pub(in crate::jetstream::stream) fn propose_digests(self: &Arc<Self>, token: &[u8]) {
+        self.turn_outside_delivery(|turn| {
+            let Some(limits) = turn.leading().map(|leading| leading.limits) else { return };
+            turn.propose_entry(&Message::encode_tick(turn.last_seq(), turn.now_ns, limits, token));
+        });
+    }
+
+    /// Removes what has expired or exceeds the limits of the configuration, or has the log do so.
+    pub(in crate::jetstream::stream) fn enforce_limits(self: &Arc<Self>) {
+        self.turn_outside_delivery(|turn| turn.enforce_limits());
+    }
+
+    /// Notes that entries were skipped, which may have changed the limits.
+    pub(in crate::jetstream::stream) fn doubt_limits(self: &Arc<Self>) {
+        self.turn_outside_delivery(|turn| turn.doubt_limits());
+    }
+
+    /// Lets the leader of `term` lower limits, once the meta leader has confirmed its table.
+    async fn confirm_table(self: Arc<Self>, term: u64) {
+        let Some(node) = self.replica().and_then(|replica| replica.node()) else { return };
+        if let Some(group) = self.group()
+            && node.await_current_table(&group, term).await
+        {
+            self.turn_outside_delivery(|turn| {
+                if let Some(leading) = turn.leading().filter(|leading| leading.term == term) {
+                    leading.table_age = TableAge::Current;
+                    turn.enforce_limits();
+                }
+            });
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// See [`Stream::enforce_limits`].
+    pub(super) fn enforce_limits(&mut self) {
+        if self.leading().is_some() {
+            return self.propose_tick();
+        }
+        let is_own_view = match self.stream.replica().filter(|_| self.is_replicated()) {
+            Some(replica) => replica.has_leader_without_stamps(),
+            None => Some(true),
+        };
+        let is_catching_up = self.stream.replica().is_some_and(|it| it.is_catching_up());
+        let limits = self.rules.limits;
+        if is_own_view.is_none() || is_catching_up && self.is_replicated() {
+            self.plan(Task::Expire, self.now_ns.saturating_add(AGAIN_NS));
+        } else if is_own_view == Some(true) {
+            self.set_limits(&limits);
+            self.expire(self.now_ns);
+        } else if self.doubts_limits()
+            && limits != self.store.limits()
+            && limits.leave_all(self.store)
+        {
+            // An idle stream gets no stamp, and its folder may be opened without its group.
+            self.set_limits(&limits);
+        }
+    }
+
+    /// The limits that a new leader begins with.
+    pub(super) fn logged_limits(&self) -> Limits {
+        let limits = self.store.limits();
+        if self.doubts_limits() { limits.lifted() } else { limits }
+    }
+
+    fn doubts_limits(&self) -> bool {
+        self.ingest.pipeline.as_ref().is_some_and(|pipeline| pipeline.doubts_limits)
+    }
+
+    pub(super) fn doubt_limits(&mut self) {
+        self.ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.doubts_limits = true);
+        self.plan(Task::Expire, self.now_ns);
+    }
+
+    /// As the leader, proposes a tick if the limits have changed or a message has expired.
+    fn propose_tick(&mut self) {
+        let due_ns = match self.store.expire(NO_TIME) {
+            Ok(due_ns) => due_ns,
+            Err(e) => return self.store_failed(e),
+        };
+        let (stream, wanted) = (self.stream, self.rules.limits);
+        let (last_seq, now_ns) = (self.last_seq(), self.now_ns);
+        let is_unstamped = self.doubts_limits() && wanted != self.store.limits();
+        let Some(leading) = self.leading() else { return };
+        let limits = match leading.table_age {
+            TableAge::Current => wanted,
+            _ => wanted.or_looser(&leading.limits),
+        };
+        if limits != wanted && leading.table_age == TableAge::Unknown {
+            leading.table_age = TableAge::Asked;
+            stream.ctx.tasks.spawn_blocking_task(stream.clone().confirm_table(leading.term));
+        }
+        let is_changed = std::mem::replace(&mut leading.limits, limits) != limits
+            || is_unstamped && limits == wanted;
+        let is_due = due_ns.is_some_and(|due_ns| due_ns <= now_ns);
+        if is_due && !is_changed && limits.marker_ttl_ns > 0 && limits == self.store.limits() {
+            // With delete markers, each removal gets an entry of its own.
+            self.expire(now_ns);
+        } else if is_changed || is_due {
+            self.propose_entry(&Message::encode_tick(last_seq, now_ns, limits, b""));
+        } else if let Some(due_ns) = due_ns {
+            self.plan(Task::Expire, due_ns);
+        }
+    }
+
+    /// The limits by which a committed message is stored.
+    fn limits_of(&self, message: &Message<'_>) -> Limits {
+        message.stamp.map_or(self.rules.limits, |stamp| stamp.limits)
+    }
+
+    /// Whether a committed message or tick brings other limits, which takes syncs.
+    pub(super) fn changes_limits(&self, message: &Message<'_>) -> bool {
+        !message.is_skipped() && self.limits_of(message) != self.store.limits()
+    }
+
+    /// Takes on the limits of a committed message or tick that the store has not passed yet.
+    pub(super) fn follow_limits(&mut self, message: &Message<'_>) {
+        self.ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.doubts_limits = false);
+        self.set_limits(&self.limits_of(message));
+    }
+
+    /// Gives the store these limits, which removes what exceeds them. Nothing expires.
+    pub(super) fn set_limits(&mut self, limits: &Limits) {
+        if *limits != self.store.limits()
+            && let Err(e) = self.change_limits(limits)
+        {
+            self.store_failed(e);
+        }
+    }
+
+    #[cold]
+    fn change_limits(&mut self, limits: &Limits) -> Result<(), StoreError> {
+        self.is_changed = true;
+        let bytes = self.store.bytes();
+        self.store.update_config(&limits.applied_to(&self.rules.config), NO_TIME)?;
+        // A lowered limit empties all its blocks at once, so waiting would gather no more.
+        if self.store.bytes() < bytes {
+            self.plan(Task::Reclaim, self.now_ns);
+        }
+        self.readers.wake_all(self.posts);
+        self.plan(Task::Expire, self.now_ns);
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! What a stream's replica remembers beside its store and its log, and its timers.
+
+use super::{Replica, backlogs, compare, feed, known_consumers, only_copy};
+use super::{remembered, reopened, surplus};
+use crate::base::Mono;
+use crate::base::disk::DiskUse;
+use crate::broker::{Endpoint, Posts, Subscription};
+use crate::jetstream::deadlines::{Timed, TimerLane};
+use crate::jetstream::stream::{Stream, retention};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The usual delay of a timer, in which repeated calls for its work add up to one.
+pub(super) const SOON: Duration = Duration::from_millis(250);
+
+/// Marks a timer whose work waits for a thread.
+const FIRED: Mono = Mono(u64::MAX);
+
+/// All under one lock, which calls nothing.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    timers: [Option<Mono>; Timer::ALL.len()],
+    /// The stream predates its group, so the other replicas need its state.
+    pub has_initial_state: bool,
+    pub opened: reopened::Opened,
+    pub comparison: compare::Comparison,
+    pub awaited_table: known_consumers::AwaitedTable,
+    pub scans: backlogs::Scans,
+    pub surplus: surplus::Surplus,
+    /// The backlog of a deleted consumer, and when that was deleted.
+    pub backlog: Option<(remembered::Backlog, Mono)>,
+    /// The first message, when the last search for leftovers found that no consumer needs it.
+    pub unneeded_seq: u64,
+    /// The catch-ups that it serves, by peer.
+    pub feeds: HashMap<String, feed::Feed>,
+    pub only_copy: only_copy::OnlyCopy,
+    /// The subscriptions for direct gets, in the stream's account.
+    pub direct: Vec<Arc<Subscription>>,
+}
+
+/// Work that a replica does after a delay, on a blocking thread.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Timer {
+    /// As the leader, remove the messages that no consumer needs.
+    Retention,
+    /// See `leftovers.rs`.
+    Leftovers,
+    /// See `surplus.rs`.
+    Surplus,
+    /// Check which direct gets it can serve.
+    DirectGets,
+    /// See `compare.rs`.
+    Comparison,
+}
+
+impl Timer {
+    const ALL: [Self; 5] =
+        [Self::Retention, Self::Leftovers, Self::Surplus, Self::DirectGets, Self::Comparison];
+}
+
+impl Replica {
+    /// Sets a timer, unless it is set already.
+    pub(super) fn set_timer(self: &Arc<Self>, timer: Timer, delay: Duration) {
+        let at = self.ctx.hub.env.clock().now().after(delay);
+        let mut state = self.state.lock();
+        if state.timers[timer as usize].is_none() {
+            state.timers[timer as usize] = Some(at);
+            drop(state);
+            self.ctx.deadlines.set(Arc::<Self>::downgrade(self), at);
+        }
+    }
+
+    /// As the leader, soon removes the messages that no consumer needs.
+    pub fn enforce_retention_soon(self: &Arc<Self>) {
+        self.set_timer(Timer::Retention, SOON);
+    }
+
+    /// Soon rechecks which direct gets this replica serves.
+    pub(in crate::jetstream::stream) fn update_direct_subscriptions_soon(self: &Arc<Self>) {
+        self.set_timer(Timer::DirectGets, SOON);
+    }
+
+    fn run(self: &Arc<Self>, timer: Timer, stream: &Arc<Stream>) {
+        self.state.lock().timers[timer as usize] = None;
+        match timer {
+            Timer::Retention => retention::enforce_in_background(stream),
+            Timer::Leftovers => self.remove_leftovers(stream),
+            Timer::Surplus => self.begin_surplus_search(stream),
+            Timer::DirectGets => self.update_direct_subscriptions(),
+            Timer::Comparison => self.begin_comparison(stream),
+        }
+    }
+}
+
+impl Timed for Replica {
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Never
+    }
+
+    fn lane(&self) -> Option<TimerLane> {
+        self.stream.upgrade()?.lane()
+    }
+
+    fn publisher(&self) -> Arc<Endpoint> {
+        self.endpoint.clone()
+    }
+
+    fn due(self: Arc<Self>, now: Mono, _: &mut Posts) {
+        let Some(stream) = self.stream.upgrade() else { return };
+        for timer in Timer::ALL {
+            let mut state = self.state.lock();
+            let Some(at) = state.timers[timer as usize].as_mut().filter(|at| **at <= now) else {
+                continue;
+            };
+            *at = FIRED;
+            drop(state);
+            let (replica, own) = (self.clone(), stream.clone());
+            stream.spawn_blocking(move || replica.run(timer, &own));
+        }
+    }
+}

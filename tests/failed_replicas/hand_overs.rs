@@ -1,0 +1,131 @@
+//! A planned change of the leader fails no publish and no pull.
+
+use super::{Cluster, MILLI, SETTLE, leader, start_with, with_uneven_cluster};
+use nats_server::base::fs::CrashFs;
+use nats_server::base::sim::Death;
+use nats_testkit::nats;
+use serde_json::json;
+
+const COUNT: usize = 900;
+
+impl Cluster {
+    /// Replaces the servers by empty ones, whose account `A` has the stream `S`.
+    async fn with_accounts(&mut self) {
+        self.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+        for at in 0..3 {
+            let host = self.servers[at].0.host();
+            host.replace_disk(CrashFs::default());
+            let config = format!(
+                "server_name: n{at}, http_port: 8222, no_auth_user: a, jetstream {{ store_dir: /data }}
+                 cluster {{ name: C, port: 6222, routes: [nats://n0:6222, nats://n1:6222] }}
+                 accounts {{
+                   A {{ jetstream: on, users: [{{ user: a, password: a }}], mappings {{ 'mapped.*': 'S.$1' }}
+                        exports: [{{ service: 'S.*' }}] }}
+                   B {{ users: [{{ user: b, password: b }}]
+                        imports: [{{ service: {{ account: A, subject: 'S.*' }}, to: 'imported.*' }}] }}
+                 }}"
+            );
+            self.servers[at] = start_with(host.start(), config).await;
+        }
+        self.world.sleep(SETTLE).await;
+        let config = json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3});
+        assert!(self.ask("$JS.API.STREAM.CREATE.S", config).await["error"].is_null());
+    }
+
+    /// Sends a line each millisecond, and returns the messages that come back.
+    async fn repeat(
+        &self,
+        at: usize,
+        user: &str,
+        line: impl Fn(usize) -> String,
+    ) -> Vec<nats::Message> {
+        let login = json!({"user": user, "pass": user, "headers": true, "no_responders": true});
+        let mut texts = vec![format!("CONNECT {login}\r\nSUB r{at}.* 1\r\n")];
+        texts.resize(20, "PING\r\n".to_owned());
+        texts.extend((0..COUNT).map(line));
+        nats::messages(self.exchange_paced(at, 4222, &texts).await.as_bytes())
+    }
+
+    /// Has a leader step down three times, within the time of [`Cluster::repeat`].
+    async fn step_down_thrice(&self, subject: &str) {
+        let mut texts = vec!["CONNECT {}\r\nSUB done 1\r\n".to_owned()];
+        for _ in 0..3 {
+            texts.resize(texts.len() + 250, "PING\r\n".to_owned());
+            texts.push(format!("PUB $JS.API.{subject} done 0\r\n\r\n"));
+        }
+        let answers = nats::messages(self.exchange_paced(0, 4222, &texts).await.as_bytes());
+        assert_eq!(answers.iter().filter(|it| it.json()["success"] == true).count(), 3);
+    }
+}
+
+#[test]
+fn each_message_is_stored_once_and_in_order_also_through_mappings_and_imports() {
+    for (user, prefix) in [("a", "S"), ("a", "mapped"), ("b", "imported")] {
+        with_uneven_cluster(async move |cluster| {
+            cluster.with_accounts().await;
+            let publish = |at: usize| {
+                // Every other message has no reply subject.
+                let reply = move |n| if n % 2 == 0 { format!("r{at}.{n}") } else { String::new() };
+                cluster.repeat(at, user, move |n| {
+                    format!("PUB {prefix}.{at} {} 3\r\n{n:3}\r\n", reply(n))
+                })
+            };
+            let step_downs = cluster.step_down_thrice("STREAM.LEADER.STEPDOWN.S");
+            let (a, b, c, ()) = tokio::join!(publish(0), publish(1), publish(2), step_downs);
+            for acks in [a, b, c] {
+                let seqs: Vec<_> = acks
+                    .iter()
+                    .filter(|it| !it.body.is_empty())
+                    .map(|it| it.json()["seq"].as_u64())
+                    .collect();
+                assert_eq!(seqs.len(), COUNT / 2, "{prefix}");
+                assert!(seqs[0].is_some() && seqs.is_sorted(), "{prefix}: {seqs:?}");
+            }
+            let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+            assert_eq!(info["state"]["messages"], 3 * COUNT, "{prefix}");
+        });
+    }
+}
+
+#[test]
+fn each_pull_gets_a_message() {
+    with_uneven_cluster(async |cluster| {
+        cluster.with_accounts().await;
+        cluster.send(&"PUB S.0 1\r\nx\r\n".repeat(3 * COUNT)).await;
+        let config = json!({"durable_name": "C", "ack_policy": "none"});
+        cluster
+            .ask("$JS.API.CONSUMER.CREATE.S.C", json!({"stream_name": "S", "config": config}))
+            .await;
+        let pull = |at: usize| {
+            cluster.repeat(at, "a", move |n| {
+                format!("PUB $JS.API.CONSUMER.MSG.NEXT.S.C r{at}.{n} 0\r\n\r\n")
+            })
+        };
+        let step_downs = cluster.step_down_thrice("CONSUMER.LEADER.STEPDOWN.S.C");
+        let (a, b, c, ()) = tokio::join!(pull(0), pull(1), pull(2), step_downs);
+        let answers = [a, b, c];
+        let delivered =
+            answers.iter().map(|all| all.iter().filter(|it| !it.body.is_empty()).count());
+        assert_eq!(Vec::from_iter(delivered), [COUNT; 3]);
+    });
+}
+
+#[test]
+fn a_publisher_goes_on_within_a_second_if_the_leader_dies_in_its_hand_over() {
+    with_uneven_cluster(async |cluster| {
+        let at = leader(&cluster.create(3).await);
+        let socket =
+            cluster.client.env().net().connect(&format!("n{}", (at + 1) % 3), 4222).await.unwrap();
+        let group = cluster.stream(at).replica().unwrap().group().unwrap();
+        super::within(&cluster.servers[at].0, async move { drop(group.hand_over(None)) }).await;
+        cluster.world.sleep(5 * MILLI).await;
+        cluster.servers[at].0.set_paused(true);
+        socket.write_all(b"PUB S 1\r\nx\r\nPING\r\n").await.unwrap();
+        let (began, mut seen, mut chunk) = (cluster.world.now(), String::new(), [0; 4096]);
+        while !seen.contains("PONG") {
+            let len = socket.read(&mut chunk).await.unwrap();
+            seen += &String::from_utf8_lossy(&chunk[..len]);
+        }
+        assert!(cluster.world.now() < began + 1050 * MILLI);
+    });
+}

@@ -1,0 +1,120 @@
+//! A source copies each message once, also if its origin gives a sequence to a second one.
+
+use super::{Cluster, MILLI, SETTLE, leader, with_cluster};
+use nats_server::base::sim::Death;
+use nats_server::store::stream::StoredMessage;
+use serde_json::{Value, json};
+use std::path::Path;
+
+impl Cluster {
+    /// Publishes a message for each letter, without waiting for a sync.
+    async fn publish_letters(&self, letters: &str) {
+        let socket = self.client.env().net().connect("n0", 4222).await.unwrap();
+        for letter in letters.chars() {
+            socket.write_all(format!("PUB S 1\r\n{letter}\r\n").as_bytes()).await.unwrap();
+            self.world.sleep(10 * MILLI).await;
+        }
+    }
+
+    /// The payloads of a stream on the first server, once it has settled.
+    async fn letters_of(&self, name: &str) -> String {
+        self.world.sleep(2 * SETTLE).await;
+        let account = self.servers[0].1.jetstream().unwrap().account("$G").unwrap();
+        let (stream, mut found) = (account.stream(name).unwrap(), StoredMessage::default());
+        let letter = |seq| {
+            stream.lock().store.get_mut().load(seq, &mut found).unwrap();
+            char::from(found.payload()[0])
+        };
+        (1..=stream.state().last_seq).map(letter).collect()
+    }
+
+    /// Creates a stream with three replicas that reads `S`, and has the server `at` lead it.
+    pub async fn create_copy(&self, mut config: Value, at: usize) {
+        config["num_replicas"] = 3.into();
+        let name = config["name"].as_str().unwrap().to_owned();
+        if leader(&self.ask(&format!("$JS.API.STREAM.CREATE.{name}"), config).await) != at {
+            let request = json!({"placement": {"preferred": format!("n{at}")}});
+            self.ask(&format!("$JS.API.STREAM.LEADER.STEPDOWN.{name}"), request).await;
+        }
+    }
+}
+
+#[test]
+fn a_source_goes_on_after_the_restore_of_its_origin() {
+    for (retention, later) in [("limits", ""), ("limits", "xy"), ("workqueue", "xy")] {
+        with_cluster(async move |cluster| {
+            let config = json!({"name": "S", "num_replicas": 3, "retention": retention});
+            cluster.ask("$JS.API.STREAM.CREATE.S", config.clone()).await;
+            cluster.publish_letters("ab").await;
+            let backup = cluster.back_up().await;
+            cluster.create_copy(json!({"name": "ALL", "sources": [{"name": "S"}]}), 0).await;
+            cluster.publish_letters(later).await;
+            assert_eq!(cluster.letters_of("ALL").await, format!("ab{later}"));
+            let upload = cluster.replace_by(&backup).await;
+            cluster.send(&format!("PUB {upload} r 0\r\n\r\n")).await;
+            cluster
+                .send(&format!(
+                    "PUB $JS.API.STREAM.UPDATE.S r {}\r\n{config}\r\n",
+                    config.to_string().len()
+                ))
+                .await;
+            cluster.publish_letters("cde").await;
+            assert_eq!(cluster.letters_of("ALL").await, format!("ab{later}cde"));
+            // The backup's configuration makes no successor pass for a restored one.
+            let same = cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
+            assert_eq!(same["config"]["metadata"].as_object().unwrap().len(), 3, "{same}");
+            cluster.send("PUB $JS.API.STREAM.DELETE.S r 0\r\n\r\n").await;
+            cluster.ask("$JS.API.STREAM.CREATE.S", backup.0["config"].clone()).await;
+            cluster.publish_letters("fgh").await;
+            cluster.world.sleep(4 * SETTLE).await;
+            assert_eq!(cluster.letters_of("ALL").await, format!("ab{later}cdefgh"));
+        });
+    }
+}
+
+#[test]
+fn a_source_reads_the_backup_of_another_stream_from_its_start() {
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        cluster.publish_letters("abc").await;
+        let backup = cluster.back_up().await;
+        cluster.send("PUB $JS.API.STREAM.DELETE.S r 0\r\n\r\n").await;
+        cluster.create(3).await;
+        cluster.create_copy(json!({"name": "ALL", "sources": [{"name": "S"}]}), 0).await;
+        cluster.publish_letters("xy").await;
+        assert_eq!(cluster.letters_of("ALL").await, "xy");
+        let upload = cluster.replace_by(&backup).await;
+        cluster.send(&format!("PUB {upload} r 0\r\n\r\n")).await;
+        assert_eq!(cluster.letters_of("ALL").await, "xyabc");
+    });
+}
+
+/// The new messages come before the source returns, or after it.
+#[test]
+fn a_source_copies_what_its_origin_stores_after_a_power_cut() {
+    for pause in [SETTLE / 10, 4 * SETTLE] {
+        with_cluster(async move |cluster| {
+            let origin = leader(&cluster.create(1).await);
+            let other = (origin + 1) % 3;
+            cluster.create_copy(json!({"name": "ALL", "sources": [{"name": "S"}]}), other).await;
+            cluster.create_copy(json!({"name": "M", "mirror": {"name": "S"}}), other).await;
+            cluster.publish_letters("ab").await;
+            // These servers sync every two minutes.
+            cluster.world.sleep(5 * SETTLE).await;
+            cluster.publish_letters("stuvwxyz").await;
+            let process = cluster.servers[origin].0.clone();
+            process.die(Death::PowerCut);
+            // A power cut may spare unsynced records. Only the two synced ones are to stay.
+            let block = Path::new("/data/jetstream/$G/streams/S/msgs/1.blk");
+            process.host().disk().truncate(block, 64).unwrap();
+            cluster.servers[origin] = super::start(process.host().start()).await;
+            cluster.world.sleep(pause).await;
+            assert_eq!(cluster.stream(origin).state().last_seq, 2);
+            cluster.publish_letters("cdefghijkl").await;
+            assert_eq!(cluster.letters_of("ALL").await, "abstuvwxyzcdefghijkl");
+            let mirror = cluster.ask("$JS.API.STREAM.INFO.M", json!({})).await["mirror"].take();
+            let error = mirror["error"]["description"].as_str().unwrap_or_default();
+            assert!(error.contains("has lost messages"), "{mirror}");
+        });
+    }
+}

@@ -1,0 +1,118 @@
+//! No flipped bit in the lengths of a record changes a message unnoticed.
+
+use nats_server::base::Env;
+use nats_server::base::fs::{CrashFs, Fs};
+use nats_server::model::{FileStreamInfo, StreamConfig};
+use nats_server::store::file::record::HEADER_LEN;
+use nats_server::store::file::recover;
+use nats_server::store::file::store::{FileStore, Options};
+use nats_server::store::stream::{NewMessage, StoredMessage, StreamStore};
+use std::path::Path;
+use std::sync::Arc;
+
+const DIR: &str = "/streams/S";
+const BLOCK: &str = "/streams/S/msgs/1.blk";
+const MESSAGE: NewMessage<'static> = NewMessage {
+    subject: b"orders.paid",
+    headers: b"NATS/1.0\r\nUnit: cent\r\n\r\n",
+    payload: b"1000000 EUR, and some more text",
+    ttl_s: 0,
+};
+
+fn open(disk: &CrashFs) -> FileStore {
+    let env = Env::simulated_on(1, Arc::new(disk.clone()));
+    FileStore::open(&env, Path::new(DIR), Options::default(), 1).unwrap().store
+}
+
+fn add(mut store: FileStore, count: usize) {
+    (0..count).for_each(|_| _ = store.store(MESSAGE, 1).unwrap());
+    store.checkpoint().unwrap();
+}
+
+/// A disk with three messages, of which two came after a restart.
+fn written() -> CrashFs {
+    let disk = CrashFs::default();
+    let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
+    let info = FileStreamInfo { config, ..FileStreamInfo::default() };
+    disk.create_dir_all(Path::new("/streams")).unwrap();
+    let env = Env::simulated_on(1, Arc::new(disk.clone()));
+    add(FileStore::create(&env, Path::new(DIR), &info, Options::default(), 1).unwrap(), 1);
+    add(open(&disk), 2);
+    disk
+}
+
+/// Flips a bit of a byte of the second record.
+fn flip(disk: &CrashFs, at: usize, bit: u8) {
+    let mut block = disk.read(Path::new(BLOCK)).unwrap();
+    let second = block.len() / 3;
+    block[second + at] ^= 1 << bit;
+    disk.write(Path::new(BLOCK), &block, 0o600).unwrap();
+}
+
+/// The sequences that can be read. They must have the message as it was stored.
+fn readable(store: &mut FileStore) -> Vec<u64> {
+    let mut found = StoredMessage::default();
+    let mut is_readable = |seq: &u64| {
+        store.load(*seq, &mut found).is_ok() && {
+            let parts = (found.subject(), found.headers(), found.payload());
+            assert_eq!(parts, (MESSAGE.subject, MESSAGE.headers, MESSAGE.payload), "{seq}");
+            true
+        }
+    };
+    (1..=4).filter(&mut is_readable).collect()
+}
+
+const SUBJECT_LEN: usize = HEADER_LEN - 2;
+const HEADERS_LEN: usize = HEADER_LEN + MESSAGE.subject.len();
+
+#[test]
+fn a_wrong_length_costs_its_own_message() {
+    for at in [SUBJECT_LEN, SUBJECT_LEN + 1, HEADERS_LEN, HEADERS_LEN + 1] {
+        for (bit, has_index) in (0..8).flat_map(|bit| [(bit, true), (bit, false)]) {
+            let disk = written();
+            flip(&disk, at, bit);
+            let verify = recover::Options { verify: true, ..recover::Options::default() };
+            assert!(!recover::stream(&disk, Path::new(DIR), verify).unwrap().damage.is_empty());
+            if !has_index {
+                disk.remove_file(Path::new("/streams/S/msgs/index.db")).unwrap();
+            }
+            assert_eq!(readable(&mut open(&disk)), [1, 3], "byte {at}, bit {bit}");
+        }
+    }
+}
+
+#[test]
+fn later_writes_do_not_hide_it() {
+    let disk = written();
+    flip(&disk, HEADERS_LEN, 1);
+    add(open(&disk), 1);
+    let mut store = open(&disk);
+    assert_eq!(readable(&mut store), [1, 3, 4]);
+    store.erase(3).unwrap();
+    store.checkpoint().unwrap();
+    assert_eq!(readable(&mut open(&disk)), [1, 4]);
+}
+
+#[test]
+fn checksums_of_other_records_are_ignored() {
+    let (disk, path) = (written(), Path::new("/streams/S/lengths.db"));
+    let old = disk.read(path).unwrap();
+    let mut store = open(&disk);
+    store.erase(2).unwrap();
+    add(store, 1);
+    disk.write(path, &old, 0o600).unwrap();
+    assert_eq!(readable(&mut open(&disk)), [1, 3, 4]);
+}
+
+#[test]
+fn a_wrong_length_of_a_subject_without_headers_is_noticed() {
+    let disk = written();
+    let mut store = open(&disk);
+    let at = disk.read(Path::new(BLOCK)).unwrap().len() + SUBJECT_LEN;
+    store.store(NewMessage { headers: b"", ..MESSAGE }, 1).unwrap();
+    add(store, 0);
+    let mut block = disk.read(Path::new(BLOCK)).unwrap();
+    block[at] ^= 4;
+    disk.write(Path::new(BLOCK), &block, 0o600).unwrap();
+    assert_eq!(readable(&mut open(&disk)), [1, 2, 3]);
+}
