@@ -135,3 +135,15 @@ fn a_monitoring_client_that_stops_reading_is_closed() {
     socket.read_exact(&mut [0]).expect("monitoring answers");
     eventually("the server has closed the connection", || socket.write_all(b"\n").err());
 }
+
+#[test]
+fn a_purge_frees_more_blocks_than_there_are_descriptors() {
+    let mut server = server_with_open_files(40);
+    let mut a = server.client("a");
+    create_with_small_blocks(&mut a, "S");
+    (0..60).for_each(|_| _ = fill_block(&mut a, "S"));
+    // After a start the store has no file open, which it could close to make room.
+    server.stop();
+    server.run();
+    assert_eq!(server.client("a").api_ok("STREAM.PURGE.S", &json!(null))["purged"], 60);
+}

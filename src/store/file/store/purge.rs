@@ -24,8 +24,6 @@ use std::sync::{Arc, Weak};
 
 /// `compact` rewrites a mostly dead block at once if its file is larger than this.
 const COMPACT_LEN: u64 = 2 << 20;
-/// The most files that a purge frees in the background. Each takes a descriptor until then.
-const FREED_LATER_MAX: usize = 64;
 
 impl FileStore {
     /// Removes all messages, so that the next sequence is at least `next`. Returns their number.
@@ -104,13 +102,12 @@ impl FileStore {
     }
 
     /// Removes the old folder. Freeing a file takes long, and happens only when it is closed: so another
-    /// thread closes them, unless the room is needed now.
+    /// thread closes them, unless the room is needed now. The pool takes back descriptors that it lacks.
     fn remove_trash(&self) -> io::Result<()> {
         let (env, trash) = (&self.disk.env, self.dir.join(layout::PURGED_MESSAGES));
         let files = env.fs().read_dir(&trash).unwrap_or_default();
-        let later = if env.space().is_tight() { 0 } else { FREED_LATER_MAX };
-        let mode = OpenMode { pinned: true, ..OpenMode::default() };
-        let open = files.iter().take(later).filter_map(|file| env.fs().open(file, mode).ok());
+        let later = if env.space().is_tight() { &[] } else { &files[..] };
+        let open = later.iter().filter_map(|file| env.fs().open(file, OpenMode::default()).ok());
         let open = Vec::from_iter(open);
         // The last step reports what stays.
         for_each_in_parallel(env, &files, |file| _ = env.fs().remove_file(file));
