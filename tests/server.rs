@@ -16,5 +16,6 @@ mod metrics;
 mod mqtt5;
 mod store_archive;
 mod store_commands;
+mod store_damaged;
 mod store_files;
 mod store_load;

@@ -88,10 +88,8 @@ pub(super) fn has_damaged_config(js: &JsAccount, name: &str) -> bool {
     dir.file_name() == Some(name.as_ref())
         && !js.uses_folder(name)
         && js.offline_stream(name).is_none()
-        && match files::meta(fs, &dir, name, name, js.ctx.keys(&js.account.name).as_deref()) {
-            Ok(meta) => !meta.sum_matches,
-            Err(e) => e.is_not_found() && fs.metadata(&dir).is_ok(),
-        }
+        && files::is_meta_damaged(fs, &dir, name, js.ctx.keys(&js.account.name).as_deref())
+            .unwrap_or_else(|e| e.is_not_found() && fs.metadata(&dir).is_ok())
         && !is_folder_of_another(js, name)
 }
 
@@ -149,9 +147,10 @@ pub(super) fn creation_failed(js: &JsAccount, name: &str, cause: &dyn Display) -
 /// none now, so that [`create`] adopts its messages. Blocks.
 pub(super) fn clear_damaged_config(account: &JsAccount, name: &str) -> bool {
     let (fs, dir) = (account.ctx.hub.env.fs(), account.dir().join(name));
-    match files::meta(fs, &dir, name, name, account.ctx.keys(&account.account.name).as_deref()) {
-        Ok(meta) if meta.sum_matches => false,
-        Ok(_) => fs.rename(&dir.join(layout::META), &dir.join(layout::DAMAGED_META)).is_ok(),
+    let keys = account.ctx.keys(&account.account.name);
+    match files::is_meta_damaged(fs, &dir, name, keys.as_deref()) {
+        Ok(false) => false,
+        Ok(true) => fs.rename(&dir.join(layout::META), &dir.join(layout::DAMAGED_META)).is_ok(),
         Err(e) => e.is_not_found(),
     }
 }

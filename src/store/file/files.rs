@@ -99,15 +99,42 @@ pub fn meta(
     hashed: &str,
     keys: Option<&KeyRing>,
 ) -> Result<Meta, FileError> {
+    let (mut meta, path) = (sealed_meta(fs, dir, asset, hashed, keys)?, dir.join(layout::META));
+    if let Some(key) = &meta.key {
+        meta.content =
+            key.unseal(&meta.content).map_err(|source| FileError::Crypt { path, source })?;
+    }
+    Ok(meta)
+}
+
+/// Whether the `meta.inf` of a stream does not match its checksum. Encrypted, it is then unreadable.
+///
+/// # Errors
+///
+/// If a file cannot be read, or the stream's key cannot be opened.
+pub fn is_meta_damaged(
+    fs: &dyn Fs,
+    dir: &Path,
+    stream: &str,
+    keys: Option<&KeyRing>,
+) -> Result<bool, FileError> {
+    Ok(!sealed_meta(fs, dir, stream, stream, keys)?.sum_matches)
+}
+
+/// Like [`meta`], with the content as it is on disk.
+fn sealed_meta(
+    fs: &dyn Fs,
+    dir: &Path,
+    asset: &str,
+    hashed: &str,
+    keys: Option<&KeyRing>,
+) -> Result<Meta, FileError> {
     let path = dir.join(layout::META);
-    let raw = fs.read(&path).map_err(FileError::io(&path))?;
+    let content = fs.read(&path).map_err(FileError::io(&path))?;
     let sum = read_if_there(fs, &dir.join(layout::META_SUM))?;
-    let sum_matches = sum.is_some_and(|sum| KeyedHash::named(hashed).hex(&raw).as_bytes() == sum);
+    let sum_matches =
+        sum.is_some_and(|sum| KeyedHash::named(hashed).hex(&content).as_bytes() == sum);
     let key = asset_key(fs, &dir.join(layout::META_KEY), asset, keys)?;
-    let content = match &key {
-        Some(key) => key.unseal(&raw).map_err(|source| FileError::Crypt { path, source })?,
-        None => raw,
-    };
     Ok(Meta { content, sum_matches, key })
 }
 
