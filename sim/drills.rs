@@ -56,27 +56,26 @@ async fn quiet_groups(sim: &Rc<Sim>) -> Checked {
     let node = some_leader(sim).await.unwrap_or_else(|| sim.pick(&sim.nodes));
     let groups =
         || sim.within(PATIENCE, "unhealthy", async || node.get(sim, "/raftz?acc=APP").await);
-    let moves = || sim.within(PATIENCE, "unhealthy", async || balancing_moves(sim).await);
     let is_settled = sim.one_in(8);
     if is_settled {
         sim.sleep(BALANCED_WITHIN).await;
     }
-    // A move is counted before its election.
-    let moves_before = moves().await?;
+    // A move is logged before its election.
+    let read = sim.world.log().len();
     sim.sleep(HAND_OVER_MAX).await;
     let before = groups().await?;
     for _ in 0..10 {
         sim.sleep(sim.up_to(3 * SECOND)).await;
         sim.health().await.map_err(|text| Failure { check: "health flaps", text })?;
     }
-    let (after, mut moved) = (groups().await?, moves().await? - moves_before);
-    ensure!(moved == 0 || !is_settled, "moves go on", "{moved} more leaders have moved");
+    let (after, mut moves) = (groups().await?, sim.world.log_after(read));
+    moves.retain(|line| line.text.contains("Moving the leader"));
+    ensure!(moves.is_empty() || !is_settled, "moves go on", "{} more have moved", moves.len());
     for (name, group) in after["APP"].as_object().into_iter().flatten() {
         let (old, new) = (&before["APP"][name]["term"], &group["term"]);
-        if !old.is_null() && old != new {
-            ensure!(moved > 0, "idle election", "{name} went from term {old} to {new}");
-            moved -= 1;
-        }
+        let has_moved = moves.iter().any(|line| line.text.contains(&format!("[{name}]")));
+        let is_kept = old.is_null() || old == new || has_moved;
+        ensure!(is_kept, "idle election", "{name} went from term {old} to {new}");
     }
     let _held = sim.hold();
     if sim.one_in(2) {
@@ -85,17 +84,6 @@ async fn quiet_groups(sim: &Rc<Sim>) -> Checked {
     sim.left_out.set(sim.nodes.iter().position(|other| other.name() == node.name()));
     sim.isolate(node);
     sim.all_serve(MAJORITY_MAX, "majority does not serve").await
-}
-
-/// How many leaders the running servers have moved by themselves.
-async fn balancing_moves(sim: &Sim) -> Result<u64, String> {
-    let mut moves = 0;
-    for node in &sim.nodes {
-        moves += node.get(sim, "/jsz?balancing=true").await?["leader_balancing"]["moves"]
-            .as_u64()
-            .unwrap_or(0);
-    }
-    Ok(moves)
 }
 
 /// Five seconds after one link is cut, the clients of all servers are served.

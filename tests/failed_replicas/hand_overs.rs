@@ -129,3 +129,65 @@ fn a_publisher_goes_on_within_a_second_if_the_leader_dies_in_its_hand_over() {
         assert!(cluster.world.now() < began + 1050 * MILLI);
     });
 }
+
+/// Has a client of another server wait for three messages, of which two come after `change` of the
+/// consumer's leader. Returns what it gets.
+async fn pull_over(
+    cluster: &Cluster,
+    (ack_policy, options): (&str, &str),
+    change: impl AsyncFnOnce(usize),
+) -> Vec<String> {
+    cluster.create(3).await;
+    let config = json!({"durable_name": "C", "ack_policy": ack_policy});
+    let request = json!({"stream_name": "S", "config": config});
+    let at = leader(&cluster.ask("$JS.API.CONSUMER.CREATE.S.C", request).await);
+    let (pull, publish) = (format!(r#"{{"batch":3,{options}}}"#), "PUB S 1\r\nx\r\n");
+    let mut texts = vec![format!(
+        "CONNECT {{\"headers\":true}}\r\nSUB pulled 1\r\n{publish}\
+         PUB $JS.API.CONSUMER.MSG.NEXT.S.C pulled {}\r\n{pull}\r\n",
+        pull.len()
+    )];
+    for count in [1, 2] {
+        texts.resize(texts.len() + 1500, "PING\r\n".to_owned());
+        texts.push(publish.repeat(count));
+    }
+    texts.resize(texts.len() + 100, "PING\r\n".to_owned());
+    let changes = async {
+        cluster.world.sleep(100 * MILLI).await;
+        change(at).await;
+    };
+    let (seen, ()) = tokio::join!(cluster.exchange_paced((at + 1) % 3, 4222, &texts), changes);
+    let describe = |it: nats::Message| match it.headers.lines().next() {
+        Some(status) => status.trim_start_matches("NATS/1.0 ").to_owned(),
+        None => String::from_utf8_lossy(&it.body).into_owned(),
+    };
+    nats::messages(seen.as_bytes()).into_iter().map(describe).collect()
+}
+
+#[test]
+fn a_waiting_pull_goes_on_with_what_it_has_left_when_its_leader_stops() {
+    for (pull, expected) in [
+        (("explicit", r#""expires":30000000000"#), &["x", "x", "x"][..]),
+        (("none", r#""max_bytes":1000"#), &["x", "x", "x", "409 Batch Completed"]),
+        (("explicit", r#""expires":1200000000"#), &["x", "408 Request Timeout"]),
+    ] {
+        with_uneven_cluster(async move |cluster| {
+            let stop = async |at: usize| {
+                let (process, server) = &cluster.servers[at];
+                let server = server.clone();
+                super::within(process, async move { server.shutdown().await }).await;
+            };
+            assert_eq!(pull_over(cluster, pull, stop).await, expected, "{pull:?}");
+        });
+    }
+}
+
+#[test]
+fn a_step_down_by_request_ends_a_waiting_pull_once() {
+    with_uneven_cluster(async |cluster| {
+        let step_down =
+            async |_| _ = cluster.ask("$JS.API.CONSUMER.LEADER.STEPDOWN.S.C", json!({})).await;
+        let seen = pull_over(cluster, ("explicit", r#""expires":30000000000"#), step_down).await;
+        assert_eq!(seen, ["x", "409 Leadership Change"]);
+    });
+}

@@ -39,10 +39,7 @@ impl ClusterApi {
         let Some(group) = group else { return success() };
         let request: StepDownRequest = call.optional_body()?;
         let next = request.placement.map(|wanted| self.successor(&group, &wanted)).transpose()?;
-        let hand_over = || {
-            next.inspect(|next| group.announce_choice(*next));
-            Ok(((), group.hand_over(next)))
-        };
+        let hand_over = || Ok(((), group.hand_over_by_operator(next)));
         call.answer_with_quorum(kind, hand_over, |_, ()| success())
     }
 

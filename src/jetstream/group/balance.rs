@@ -220,6 +220,11 @@ impl Balancer {
         let taken = taken.unwrap_or_default().groups;
         let mut transfers = Vec::new();
         for group in groups.iter().filter(|it| taken.contains(&it.name) && !it.is_draining()) {
+            let purpose = if leads.is_some() { "to spread the leaders" } else { "off a cut link" };
+            node.ctx
+                .hub
+                .log
+                .info(format_args!("RAFT [{}] Moving the leader {purpose}", group.name));
             if leads.is_some() {
                 group.stay(clock.now(), STAYS_MOVED);
             }
@@ -287,7 +292,7 @@ impl Service for Balancer {
 
 impl Group {
     /// Tells the follower that an operator has chosen it as the next leader, so that it stays for its term.
-    pub fn announce_choice(&self, successor: PeerId) {
+    pub(super) fn announce_choice(&self, successor: PeerId) {
         let Some(node) = self.node.upgrade() else { return };
         let (groups, chosen_for) = (vec![self.name.clone()], Some(self.term() + 1));
         let notice = json::compact(&Offer { groups, leads: None, chosen_for });

@@ -6,7 +6,7 @@
 //! lost as in a crash.
 
 use super::{Group, Status};
-use crate::broker::Account;
+use crate::broker::{Account, Subscription};
 use crate::jetstream::common::request::CededTerm;
 use crate::raft::wire::PeerId;
 use std::pin::Pin;
@@ -32,6 +32,7 @@ pub(super) struct Requested {
     term: u64,
     preferred: Option<PeerId>,
     callers: Vec<oneshot::Sender<()>>,
+    is_by_operator: bool,
 }
 
 /// A hand-over in progress.
@@ -57,7 +58,9 @@ impl Group {
             requested.preferred = preferred.or(requested.preferred);
             requested.callers.push(caller);
         } else {
-            state.hand_over = Some(Box::new(Requested { term, preferred, callers: vec![caller] }));
+            let requested =
+                Requested { term, preferred, callers: vec![caller], is_by_operator: false };
+            state.hand_over = Some(Box::new(requested));
             let (group, since) = (self.name.clone(), self.ctx.hub.env.clock().now());
             self.ceded_meta_index.store(u64::MAX, Ordering::Relaxed);
             *self.ceded.lock() = Some(Arc::new(CededTerm { group, term, since }));
@@ -66,6 +69,17 @@ impl Group {
             let hand_over = HandOver { group: self.clone(), term, successors, held };
             self.ctx.tasks.spawn_blocking_task(hand_over.run());
         }
+        Some(transferred)
+    }
+
+    /// The same, by a request to the API. A `chosen` successor stays for its term.
+    pub fn hand_over_by_operator(
+        self: &Arc<Self>,
+        chosen: Option<PeerId>,
+    ) -> Option<oneshot::Receiver<()>> {
+        chosen.inspect(|chosen| self.announce_choice(*chosen));
+        let transferred = self.hand_over(chosen)?;
+        self.state.lock().hand_over.iter_mut().for_each(|it| it.is_by_operator = true);
         Some(transferred)
     }
 
@@ -198,6 +212,24 @@ impl HandOver {
     pub async fn await_successor(&self, is_ready: impl Fn() -> bool) {
         let may_come = || self.successors.iter().any(|peer| self.group.is_online(*peer));
         self.poll(ELECTION_MAX, || is_ready() || !may_come()).await;
+    }
+
+    /// Waits until the next leader has subscribed to `subject`. Returns whether it has.
+    pub async fn await_subscriber(&self, account: &Account, subject: &[u8]) -> bool {
+        let has_subscribed = || {
+            let leads_again = self.group.led_term() > Some(self.term);
+            let is_leaders = |sub: &Arc<Subscription>| {
+                sub.subject() == subject && (leads_again || sub.kind().is_shared())
+            };
+            self.group.leader().is_some() && account.sublist.find(subject, is_leaders).is_some()
+        };
+        self.await_successor(has_subscribed).await;
+        has_subscribed()
+    }
+
+    /// Whether one of its callers was [`Group::hand_over_by_operator`].
+    pub fn is_by_operator(&self) -> bool {
+        self.group.state.lock().hand_over.as_ref().is_some_and(|it| it.is_by_operator)
     }
 
     async fn poll(&self, limit: Duration, is_done: impl Fn() -> bool) {

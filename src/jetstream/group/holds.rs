@@ -183,14 +183,7 @@ impl HandOver {
         let Some((node, leader)) = group.node.upgrade().zip(group.leader()) else { return };
         let Some((term, account)) = node.hold_of(&group.name) else { return };
         if !node.holders().contains(&leader) {
-            let subject = subject.as_bytes();
-            let has_subscribed = || {
-                let sublist = &account.sublist;
-                sublist
-                    .find(subject, |sub| sub.kind().is_shared() && sub.subject() == subject)
-                    .is_some()
-            };
-            self.await_successor(has_subscribed).await;
+            self.await_subscriber(&account, subject.as_bytes()).await;
             // A server that stops waits for the hand-over, and for no other task.
             node.end_holds(group.name.clone(), term, &account).await;
         }

@@ -90,9 +90,9 @@ impl Core {
         }
     }
 
-    /// Forgets all requests without an answer.
-    pub fn forget_requests(&mut self) {
-        self.requests = super::LazyBox::default();
+    /// Takes all requests out, without an answer.
+    pub fn take_requests(&mut self) -> Vec<Request> {
+        self.requests.take().into_queue().into()
     }
 
     /// How many requests wait.

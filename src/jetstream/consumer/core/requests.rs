@@ -9,7 +9,7 @@ use crate::base::limits::MIN_PULL_HEARTBEAT;
 use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::plan::stream_config::NAME_LEN_MAX;
 use crate::model::{ConsumerConfig, PriorityPolicy};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// Up to this many waiting requests are looked through whenever that may be of use.
@@ -19,7 +19,7 @@ const FEW: usize = 64;
 const SWEEP_PAUSE: i64 = 5_000;
 
 /// The JSON body of a pull request.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 struct PullOptions {
     expires: GoDuration,
@@ -143,6 +143,26 @@ impl Request {
         Ok(())
     }
 
+    /// The body of a request for what this one has left.
+    pub fn remainder(&self, now: i64) -> Vec<u8> {
+        let Some(group) = &self.group else { return self.left.to_string().into_bytes() };
+        let expires = self.expires.map_or(0, |at| at.saturating_sub(now).max(1));
+        // Clients bear two intervals of silence, and the expiry comes before that.
+        let has_heartbeat = self.heartbeat.saturating_mul(2) <= expires;
+        json::compact(&PullOptions {
+            expires: GoDuration(expires),
+            batch: self.left,
+            max_bytes: self.bytes,
+            no_wait: self.no_wait,
+            idle_heartbeat: GoDuration(if has_heartbeat { self.heartbeat } else { 0 }),
+            group: group.name.clone(),
+            min_pending: group.min_pending.cast_signed(),
+            min_ack_pending: group.min_ack_pending.cast_signed(),
+            id: group.pin.clone(),
+            priority: group.priority,
+        })
+    }
+
     /// Checks the request against the consumer's limits and priority policy.
     fn check(&self, config: &ConsumerConfig, now: i64) -> Result<(), String> {
         if config.max_batch > 0 && self.left > config.max_batch {
@@ -246,6 +266,11 @@ impl Requests {
     /// Their reply subjects.
     pub fn replies(&self) -> impl Iterator<Item = &[u8]> {
         self.queue.iter().map(|request| &request.reply[..])
+    }
+
+    /// All of them, in their order.
+    pub fn into_queue(self) -> VecDeque<Request> {
+        self.queue
     }
 
     /// How many wait.
@@ -463,6 +488,25 @@ mod tests {
         let request = parse(full, &config).unwrap();
         assert_eq!((request.expires, request.next_heartbeat), (Some(50_000_100), 25_000_100));
         assert_eq!((request.bytes, request.no_wait), (9, true));
+    }
+
+    #[test]
+    fn a_remainder_asks_for_the_same_until_the_same_time() {
+        let (priority_policy, priority_groups) = (PriorityPolicy::Overflow, vec!["g".to_owned()]);
+        let config = ConsumerConfig { priority_policy, priority_groups, ..Default::default() };
+        let full = r#"{"batch":2,"expires":90000000,"idle_heartbeat":25000000,"max_bytes":9,
+                       "no_wait":true,"group":"g","min_pending":3,"min_ack_pending":4}"#;
+        let again = |request: &Request, now| {
+            Request::parse(KeptReply::free("r"), &request.remainder(now), &config, now).unwrap()
+        };
+        for payload in ["7", r#"{"group":"g"}"#, full] {
+            let request = parse(payload, &config).unwrap();
+            assert_eq!(format!("{:?}", again(&request, 100)), format!("{request:?}"));
+        }
+        let request = parse(full, &config).unwrap();
+        let late = again(&request, 50_000_000);
+        assert_eq!((late.expires, late.heartbeat), (request.expires, 0));
+        assert!(again(&request, 100_000_000).expired(100_000_001));
     }
 
     #[test]

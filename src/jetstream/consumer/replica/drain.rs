@@ -2,7 +2,7 @@
 //! pull requests and later acks to the next leader.
 
 use super::Replica;
-use super::ack_relay::AckRelay;
+use super::relay::Relay;
 use crate::jetstream::consumer::line_of;
 use crate::jetstream::group::HandOver;
 
@@ -14,9 +14,9 @@ impl Replica {
         let jetstream = stream.account.upgrade()?;
         let account = jetstream.account.clone();
         let lock = || Some(self.hold_role()).filter(|_| self.lifecycle.leads_until(hand_over));
+        let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", stream.name, consumer.name);
         if consumer.config().deliver_subject.is_empty() {
-            let pulls = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", stream.name, consumer.name);
-            hand_over.hold(&account, &[pulls]).await;
+            hand_over.hold(&account, std::slice::from_ref(&next)).await;
         }
         let takes_acks = consumer.state.lock().core.acknowledges();
         let acks = {
@@ -31,7 +31,7 @@ impl Replica {
         hand_over.flush(&account).await;
         let relay = {
             let _leading = lock()?;
-            let relay = takes_acks.then(|| AckRelay::start(&consumer.ctx.hub, &account, &acks));
+            let relay = Relay::start(&consumer.ctx.hub, &account, &acks);
             // The subscriptions stay open for messages that have matched them already.
             let subs = std::mem::take(&mut *self.subs.lock());
             account.sublist.remove_batch(&subs);
@@ -41,12 +41,13 @@ impl Replica {
         let is_taking = || jetstream.endpoint().has_parked(line);
         hand_over.await_idle(|| !is_taking() && consumer.state.lock().requests.is_empty()).await;
         let hold = consumer.hold();
-        consumer.propose_requests_again();
+        let pulls = consumer.take_requests();
         hand_over.await_applied().await;
         hand_over.transfer();
         hand_over.await_idle(|| !self.lifecycle.leads_until(hand_over)).await;
         drop(hold);
-        relay?.pass_on(hand_over, &stream.name, &consumer.name).await;
+        relay.pass_acks(hand_over, &stream.name, &consumer.name).await;
+        relay.pass_pulls(hand_over, &next, &pulls).await;
         Some(())
     }
 }

@@ -8,19 +8,19 @@
 //! | `roles.rs` | starting and stopping delivery |
 //! | `proposals.rs` | the leader's proposals |
 //! | `drain.rs` | answering clients before a planned hand-over |
-//! | `ack_relay.rs` | passing acks on to the next leader |
+//! | `relay.rs` | passing acks and waiting pulls on to the next leader |
 //! | `recovered.rs` | going back if the stream has lost delivered messages |
 //! | `entries.rs` | log entries, in upstream's encoding |
 //!
 //! An R1 consumer has no Raft group and is always its own leader.
 
-mod ack_relay;
 mod drain;
 mod entries;
 mod owner;
 mod proposals;
 mod prune;
 mod recovered;
+mod relay;
 mod roles;
 
 pub(super) use proposals::Proposals;

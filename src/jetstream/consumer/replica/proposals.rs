@@ -5,7 +5,7 @@ use super::entries;
 use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
 use crate::broker::posts::Mark;
-use crate::jetstream::consumer::core::Core;
+use crate::jetstream::consumer::core::{Core, Request};
 use crate::jetstream::consumer::{Consumer, State};
 use crate::jetstream::group::Group;
 use crate::model::ConsumerState;
@@ -173,16 +173,20 @@ impl Proposals {
 }
 
 impl Consumer {
-    /// Proposes all waiting pull requests. A follower that began with a snapshot lacks the older ones.
-    pub(super) fn propose_requests_again(&self) {
+    /// Takes the waiting pull requests out, and proposes their end, so that no successor answers them.
+    pub(super) fn take_requests(&self) -> Vec<Request> {
+        let mut requests = Vec::new();
         self.publish(|posts| {
-            let state = self.state.lock();
-            let (waiting, mut entries) = (state.core.waiting_replies(), Entries::default());
-            waiting.for_each(|it| entries.push(&entries::encode_request(it, true)));
-            if let Some(proposals) = &state.proposals {
-                proposals.propose(entries, posts);
-            }
+            let state = &mut *self.state.lock();
+            let Some(proposals) = &mut state.proposals else { return };
+            requests = state.core.take_requests();
+            requests.append(&mut state.requests);
+            let mut entries = Entries::default();
+            proposals.skips = 0;
+            proposals.note_requests(&state.core, &mut entries);
+            proposals.propose(entries, posts);
         });
+        requests
     }
 
     /// As the leader, ties the consumer's log to the meta log, which has its configuration. A member

@@ -1,12 +1,17 @@
 //! Switches a clustered consumer between follower, unreplicated leader and group leader.
 
 use super::{Proposals, Replica};
-use crate::broker::{Post, Posts};
+use crate::broker::{Account, Post, Posts};
 use crate::jetstream::consumer::outlet::answer;
 use crate::jetstream::consumer::{Consumer, fresh_core};
 use crate::jetstream::stream::{JsAccount, Stream};
 use crate::model::{DeliverPolicy, RetentionPolicy};
 use std::sync::Arc;
+
+/// The status that has a client pull again.
+pub(super) fn leadership_change<'a>(account: &'a Arc<Account>, reply: &'a [u8]) -> Post<'a> {
+    Post { headers: b"NATS/1.0 409 Leadership Change\r\n\r\n", ..answer(account, reply) }
+}
 
 impl Replica {
     /// Prepares the consumer to deliver: from the committed state if it was a follower, else from
@@ -44,8 +49,7 @@ impl Replica {
                 (state.is_follower, state.busy, state.again) = (false, false, false);
                 consumer.watch_interest(state);
                 for reply in &requests {
-                    let headers = b"NATS/1.0 409 Leadership Change\r\n\r\n";
-                    ended.post_unmapped(&Post { headers, ..answer(&account.account, reply) });
+                    ended.post_unmapped(&leadership_change(&account.account, reply));
                 }
             }
             if let Some(mut proposals) = state.proposals.take() {
@@ -92,6 +96,6 @@ impl Consumer {
         state.pending_held = None;
         state.letter_inbox = None;
         state.requests.clear();
-        state.core.forget_requests();
+        state.core.take_requests();
     }
 }

@@ -1,9 +1,11 @@
-//! Keeps a consumer's acks during a hand-over, and passes them to the next leader. Most clients ask
-//! for no confirmation, so they would not repeat them.
+//! Passes a consumer's acks and waiting pulls to its next leader. Most clients ask for no confirmation
+//! of an ack, so they would not repeat it; some report a pull that ends early as an error.
 
+use super::roles::leadership_change;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, Service, Subscription, service};
+use crate::jetstream::consumer::core::Request;
 use crate::jetstream::consumer::no_responders;
 use crate::jetstream::group::HandOver;
 use std::sync::{Arc, Weak};
@@ -12,7 +14,7 @@ use std::sync::{Arc, Weak};
 const KEPT_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
-pub(super) struct AckRelay {
+pub(super) struct Relay {
     hub: Arc<Hub>,
     account: Arc<Account>,
     endpoint: Arc<Endpoint>,
@@ -20,7 +22,7 @@ pub(super) struct AckRelay {
     kept: Mutex<Posts>,
 }
 
-impl AckRelay {
+impl Relay {
     /// Subscribes to the same subjects as `acks`.
     pub fn start(hub: &Arc<Hub>, account: &Arc<Account>, acks: &[Arc<Subscription>]) -> Arc<Self> {
         let relay = Arc::new_cyclic(|me: &Weak<Self>| {
@@ -38,7 +40,10 @@ impl AckRelay {
     }
 
     /// Once the next leader has subscribed, unsubscribes and publishes the acks.
-    pub async fn pass_on(&self, hand_over: &HandOver, stream: &str, consumer: &str) {
+    pub async fn pass_acks(&self, hand_over: &HandOver, stream: &str, consumer: &str) {
+        if self.subs.is_empty() {
+            return;
+        }
         let (sublist, prefix) = (&self.account.sublist, format!("$JS.ACK.{stream}.{consumer}."));
         let any_ack = format!("{prefix}1.1.1.1.1");
         let is_leaders = |sub: &Arc<Subscription>| {
@@ -54,9 +59,31 @@ impl AckRelay {
         let kept = std::mem::take(&mut *self.kept.lock());
         service::publish(&self.hub, &self.endpoint, |posts| posts.append(kept));
     }
+
+    /// Asks the next leader on `subject` for what the pulls have left. They end instead if there is none,
+    /// or if an operator has asked for the step-down, since upstream's clients expect that.
+    pub async fn pass_pulls(&self, hand_over: &HandOver, subject: &str, pulls: &[Request]) {
+        if pulls.is_empty() {
+            return;
+        }
+        let (account, to) = (&self.account, subject.as_bytes());
+        let goes_on = hand_over.await_subscriber(account, to).await && !hand_over.is_by_operator();
+        let now = self.hub.env.clock().now().0 as i64;
+        service::publish(&self.hub, &self.endpoint, |posts| {
+            for pull in pulls {
+                let (reply, payload) = (&pull.reply[..], &pull.remainder(now));
+                let request = Post { account, to, subject: to, reply, headers: b"", payload };
+                match goes_on {
+                    // Mappings have been applied to it already.
+                    true => posts.post_internal(&request),
+                    false => posts.post_unmapped(&leadership_change(account, reply)),
+                }
+            }
+        });
+    }
 }
 
-impl Service for AckRelay {
+impl Service for Relay {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
         let (account, mut kept) = (&self.account, self.kept.lock());
         for &Arrival { to, subject, reply, payload, .. } in arrivals {
