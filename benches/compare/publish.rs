@@ -78,7 +78,7 @@ pub fn start(
     fan_out: usize,
     shared: Arc<Shared>,
 ) -> JoinHandle<Result<Published>> {
-    let window = WINDOW.min(UNDER_WAY / fan_out.max(1));
+    let window = WINDOW.min(UNDER_WAY / (fan_out.max(1) * shared.gauges.len()));
     let mut batch = Batch::new(topics, size, publisher, BATCH.min(window / 2));
     let topics = topics.clone();
     std::thread::spawn(move || {

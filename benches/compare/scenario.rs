@@ -220,6 +220,7 @@ fn core() -> Vec<Scenario> {
         (true, "4x4-128", "4x4, 128 B", flow(4, 4, 128, one())),
         (false, "4x4-1k", "4x4, 1 KiB", flow(4, 4, 1024, one())),
         (true, "4x4-16k", "4x4, 16 KiB", flow(4, 4, 16 * 1024, one())),
+        (false, "64x16-128", "64x16, 128 B", flow(64, 16, 128, one())),
         (true, "fan-10", "fan-out 10, 128 B", flow(1, 10, 128, one())),
         (true, "fan-100", "fan-out 100, 128 B", flow(1, 100, 128, one())),
         (true, "fan-1000", "fan-out 1000, 128 B", flow(1, 1000, 128, one())),

@@ -145,9 +145,11 @@ pub fn half_the_cores(env: &Env) -> usize {
     (cores(env) / 2).max(1)
 }
 
-/// Whether moving work from a busy task to others gains more than it costs.
-pub fn has_many_cores(env: &Env) -> bool {
-    if env.is_simulated() { env.buggify("many cores") } else { cores(env) >= 8 }
+/// Among how many tasks a reader divides its work. That only gains more than it costs where cores are
+/// likely to be idle.
+pub fn reader_tasks(env: &Env) -> usize {
+    let cores = if env.buggify("many cores") { 8 } else { cores(env) };
+    if cores < 8 { 1 } else { cores / 2 }
 }
 
 /// Does work that mostly waits for the disk on several threads, so that its syncs overlap. Blocks.

@@ -16,7 +16,7 @@ use crate::base::limits::DISK_TURNS;
 use crate::base::limits::{MAX_CONTROL_LINE, PEER_LINE_FACTOR};
 use crate::base::sorted::SortedMap;
 use crate::base::tally::Tally;
-use crate::base::tasks::TaskScope;
+use crate::base::tasks::{TaskScope, reader_tasks};
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
 use crate::model::ClientInfo;
@@ -45,6 +45,8 @@ pub struct Hub {
     pub(super) holds: super::holds::Holds,
     /// Limits the tasks that use the disk.
     pub(super) disk_turns: DiskTurns,
+    /// See [`reader_tasks`].
+    pub(crate) reader_tasks: usize,
     /// The Raft groups that can go on while the disk stalls.
     pub(crate) groups_in_memory: Arc<Tally>,
     /// Publishers skip a subscriber that is far behind instead of waiting for it
@@ -149,6 +151,7 @@ impl Hub {
     pub fn new(env: Env, log: Logger, tasks: TaskScope) -> Self {
         Self {
             seed: Seed(env.rng().next_u64()),
+            reader_tasks: reader_tasks(&env),
             env,
             log,
             tasks,

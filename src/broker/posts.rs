@@ -355,11 +355,6 @@ impl Posts {
         self.works.push_back(work);
     }
 
-    /// Whether work waits for its turn.
-    pub fn has_work(&self) -> bool {
-        !self.works.is_empty()
-    }
-
     /// The current position, for [`Posts::undo`].
     pub fn mark(&self) -> Mark {
         Mark {

@@ -1,9 +1,9 @@
 //! Decides who waits for the disk.
 //!
 //! A client's reader uses the disk itself, unless that is slow. So does that of the system account's
-//! route, on a server without groups in memory. The other readers of servers never do, since they serve
-//! many clients and cannot know which call will stall. They leave such work to a task, which the runtime
-//! runs next on the same thread.
+//! route, on a server with few cores and without groups in memory. The other readers of servers never do,
+//! since they serve many clients and cannot know which call will stall. They leave such work to a task,
+//! which the runtime runs next on the same thread; with many cores, to several that run side by side.
 
 use super::{Batch, Publisher};
 use crate::base::disk::DiskUse;
@@ -12,16 +12,21 @@ use crate::broker::{Account, Arrival, Endpoint, Hub, Posts, Service, Work, Works
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+type Works = VecDeque<Arc<dyn Work>>;
+
+/// The least work for a task of its own, since each makes its own writes to the log and the routes.
+const TASK_WORKS_MIN: usize = 2;
+
 /// Work that a thread leaves to tasks.
 #[derive(Default)]
 pub(super) struct Left {
-    rare: VecDeque<Arc<dyn Work>>,
-    usual: VecDeque<Arc<dyn Work>>,
+    rare: Works,
+    usual: Works,
 }
 
 impl Left {
     /// Takes the work that uses the disk more than `most`.
-    pub(super) fn take_from(&mut self, works: &mut VecDeque<Arc<dyn Work>>, most: DiskUse) {
+    pub(super) fn take_from(&mut self, works: &mut Works, most: DiskUse) {
         for _ in 0..works.len() {
             let Some(work) = works.pop_front() else { break };
             match work.disk_use() {
@@ -40,10 +45,10 @@ impl Left {
         cause: &Arc<Endpoint>,
         account: Option<&Arc<Account>>,
     ) {
-        for (disk_use, mut works) in [(DiskUse::Rare, self.rare), (DiskUse::Usual, self.usual)] {
-            if works.is_empty() {
-                continue;
-            }
+        let tasks = if hub.env.disk().is_slow() { 1 } else { hub.reader_tasks };
+        let rare = divide(self.rare, tasks).map(|works| (DiskUse::Rare, works));
+        let usual = divide(self.usual, tasks).map(|works| (DiskUse::Usual, works));
+        for (disk_use, mut works) in rare.chain(usual) {
             let awaited = cause.kind.is_server().then(|| cause.await_disk());
             let (own_hub, poster, cause) = (hub.clone(), poster.clone(), cause.clone());
             let account = account.cloned();
@@ -64,6 +69,16 @@ impl Left {
             });
         }
     }
+}
+
+/// Divides work among up to so many tasks. Those of different services or lines are independent.
+fn divide(mut works: Works, tasks: usize) -> impl Iterator<Item = Works> {
+    let len = works.len().div_ceil(tasks).max(TASK_WORKS_MIN);
+    std::iter::from_fn(move || match works.len() {
+        0 => None,
+        left if left <= len => Some(std::mem::take(&mut works)),
+        _ => Some(works.drain(..len).collect()),
+    })
 }
 
 impl Hub {

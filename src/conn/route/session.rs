@@ -112,10 +112,11 @@ impl Dialect for Session<'_> {
     }
 
     /// The system account's route carries the Raft groups. Leaving their work to tasks costs a fifth of
-    /// their throughput, which is only worth it for groups in memory.
+    /// their throughput, which is only worth it for groups in memory, or if other cores share the work.
     fn may_use_disk(&self) -> bool {
         let ctx = &self.route.ctx;
-        ctx.hub.groups_in_memory.holders() == 0
+        ctx.hub.reader_tasks == 1
+            && ctx.hub.groups_in_memory.holders() == 0
             && ctx.accounts.system().is_some_and(|system| system.name == self.own)
     }
 

@@ -6,7 +6,7 @@ use crate::base::limits::MAX_PAYLOAD;
 use crate::base::share::ThreadShare;
 use crate::base::sorted::SortedMap;
 use crate::base::tally::Tally;
-use crate::base::tasks::{TaskScope, has_many_cores};
+use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Endpoint, Hub, service};
 use crate::config::feature_flags::Features;
 use crate::config::jetstream::JetStreamOptions;
@@ -67,8 +67,6 @@ pub struct Context {
     pub dir: PathBuf,
     /// The feature flags.
     pub features: Features,
-    /// Whether cores are likely to be idle while one task is busy.
-    pub(in crate::jetstream) has_many_cores: bool,
     /// Its tasks.
     pub tasks: TaskScope,
     /// Makes streams durable.
@@ -150,7 +148,6 @@ impl Context {
         tasks: &TaskScope,
     ) -> Arc<Self> {
         Arc::new(Self {
-            has_many_cores: has_many_cores(&hub.env),
             consumer_syncs: ConsumerSyncs::new(&hub.env, tasks, options.ack_sync_delay()),
             hub,
             identity,

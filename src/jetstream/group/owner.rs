@@ -333,9 +333,7 @@ impl Work for EventDispatcher {
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.group.upgrade() else { return };
         let until = self.in_tasks_until.load(Ordering::Relaxed);
-        // One route's reader gets the commits of all groups, and other cores can apply them meanwhile.
-        let spreads = group.ctx.has_many_cores && posts.has_work();
-        match spreads || until > 0 && group.ctx.hub.env.clock().now().0 < until {
+        match until > 0 && group.ctx.hub.env.clock().now().0 < until {
             true => group.deliver_in_task(),
             false => group.deliver_event(posts),
         }

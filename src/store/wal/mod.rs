@@ -44,7 +44,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::Notify;
 use witness::Witness;
-use writer::Writer;
+use writer::{Body, Writer};
 
 /// The usual length of a segment.
 pub const SEGMENT_LEN: u64 = 64 << 20;
@@ -162,10 +162,10 @@ impl Wal {
         // The name comes last, since recovery drops a log without one.
         let values = values.iter().map(|(slot, value)| (u64::from(*slot), *value));
         for (number, value) in values.chain([(NAME, name.as_bytes())]) {
-            writer.push(Operation { kind: Kind::Value, log, number }, Some(value))?;
+            writer.push(Operation { kind: Kind::Value, log, number }, Some(Body::new(value)))?;
         }
         if let Some(log) = writer.names.insert(name.to_owned(), log) {
-            writer.push(Operation { kind: Kind::Delete, log, number: 0 }, Some(&[]))?;
+            writer.push(Operation { kind: Kind::Delete, log, number: 0 }, Some(Body::default()))?;
         }
         // The sync of its first vote then serves its first entries, too.
         writer.note_busy(log);
@@ -176,7 +176,7 @@ impl Wal {
     pub fn delete(&self, name: &str) -> Result<(), FileError> {
         let mut writer = self.writer.lock();
         if let Some(&log) = writer.names.get(name) {
-            writer.push(Operation { kind: Kind::Delete, log, number: 0 }, Some(&[]))?;
+            writer.push(Operation { kind: Kind::Delete, log, number: 0 }, Some(Body::default()))?;
             writer.names.remove(name);
         }
         Ok(())
@@ -184,6 +184,7 @@ impl Wal {
 
     /// Adds an entry.
     pub fn append(&self, log: LogId, index: u64, entry: &[u8]) -> Result<Appended, FileError> {
+        let entry = Body::new(entry);
         let mut writer = self.writer.lock();
         let bytes = writer.change(Kind::Entry, log, index, entry)?;
         if writer.end().offset >= self.segment_len() {
@@ -208,7 +209,7 @@ impl Wal {
         let later = std::mem::take(&mut *self.later.lock());
         for ((log, slot), value) in later {
             if writer.index.has(log) {
-                writer.change(Kind::Value, log, slot.into(), &value)?;
+                writer.change(Kind::Value, log, slot.into(), Body::new(&value))?;
             }
         }
         Ok(writer)
@@ -225,7 +226,7 @@ impl Wal {
     }
 
     fn change(&self, kind: Kind, log: LogId, number: u64, body: &[u8]) -> Result<(), FileError> {
-        self.whole_writer()?.change(kind, log, number, body).map(drop)
+        self.whole_writer()?.change(kind, log, number, Body::new(body)).map(drop)
     }
 
     /// Reads an entry.

@@ -11,7 +11,7 @@
 
 use super::Wal;
 use super::segment::{Reader, Segment};
-use super::writer::Writer;
+use super::writer::{Body, Writer};
 use crate::base::Mono;
 use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::store::file::files::FileError;
@@ -208,7 +208,7 @@ impl Wal {
                 let content = reader.content(*at)?;
                 let mut writer = self.writer.lock();
                 if writer.index.find(*operation) == Some(*at) {
-                    writer.push(*operation, content.as_deref())?;
+                    writer.push(*operation, content.as_deref().map(Body::new))?;
                     damaged.extend(content.is_none().then_some(at.segment));
                 }
             }

@@ -13,7 +13,7 @@ use super::index::{Index, Location};
 use super::record::{FORMAT_REUSED, HEADER_LEN, Kind, Mark, Operation, Position, RESUMES};
 use super::segment::{self, Reader, Segment, UNPUBLISHED};
 use super::witness::Witness;
-use super::writer::Writer;
+use super::writer::{Body, Writer};
 use super::{LOSS, LogId, Loss, NAME, Options, Wal};
 use crate::base::Env;
 use crate::base::codec::Cursor;
@@ -271,7 +271,7 @@ impl Wal {
         for (segment, _) in writer.sealed.values() {
             segment.file.sync_data().map_err(|e| segment.error(e))?;
         }
-        writer.push(Operation::general(Kind::Begin, RESUMES), Some(&end.encode()))?;
+        writer.push(Operation::general(Kind::Begin, RESUMES), Some(Body::new(&end.encode())))?;
         drop(writer);
         self.take_stock(losses)?;
         let mut writer = self.writer.lock();

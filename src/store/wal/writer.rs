@@ -16,6 +16,19 @@ const BUFFER_MAX: usize = 256 << 10;
 /// A body of this length is written at once, without a copy.
 const LONG_BODY: usize = 32 << 10;
 
+/// The body of a record. All groups share the log's lock, so the checksum is taken before that.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Body<'a> {
+    bytes: &'a [u8],
+    checksum: u32,
+}
+
+impl<'a> Body<'a> {
+    pub fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, checksum: crc32c::crc32c(bytes) }
+    }
+}
+
 /// What the log's lock guards.
 #[derive(Debug)]
 pub struct Writer {
@@ -76,20 +89,20 @@ impl Writer {
     pub fn push(
         &mut self,
         operation: Operation,
-        body: Option<&[u8]>,
+        body: Option<Body<'_>>,
     ) -> Result<Location, FileError> {
         self.check()?;
         let (is_damaged, mut body, end) = (body.is_none(), body.unwrap_or_default(), self.end());
-        let len = u32::try_from(body.len())
+        let len = u32::try_from(body.bytes.len())
             .map_err(|_| self.active.error(ErrorKind::FileTooLarge.into()))?;
         let (key, mut encrypted) =
             (self.active.key.as_ref().filter(|_| operation.has_log()), Vec::new());
         if let Some(key) = key {
-            encrypted.extend_from_slice(body);
+            encrypted.extend_from_slice(body.bytes);
             key.apply(end.offset + HEADER_LEN as u64, &mut encrypted);
-            body = &encrypted;
+            body = Body::new(&encrypted);
         }
-        let checksum = crc32c::crc32c(body) ^ u32::from(is_damaged);
+        let (body, checksum) = (body.bytes, body.checksum ^ u32::from(is_damaged));
         let header = Header { operation, is_encrypted: key.is_some(), len, checksum };
         self.buffer.extend_from_slice(&header.encode(&self.active.hash, end.offset));
         if body.len() >= LONG_BODY || self.buffer.len() >= BUFFER_MAX {
@@ -112,7 +125,7 @@ impl Writer {
         kind: Kind,
         log: LogId,
         number: u64,
-        body: &[u8],
+        body: Body<'_>,
     ) -> Result<u64, FileError> {
         if !self.index.has(log) {
             return Err(self.active.error(io::Error::other("the group's log was deleted")));
@@ -124,7 +137,7 @@ impl Writer {
     pub fn push_mark(&mut self) -> Result<(u64, Vec<u8>), FileError> {
         self.mark.busy = Some(self.busy.logs());
         let (number, body) = self.mark.encode();
-        self.push(Operation::general(Kind::Mark, number), Some(&body))?;
+        self.push(Operation::general(Kind::Mark, number), Some(Body::new(&body)))?;
         self.mark.writers.clear();
         self.mark.since = self.end();
         self.busy.listed(self.mark.since);
@@ -182,7 +195,7 @@ impl Writer {
 
     /// Continues in a published segment of this length. Returns the last one, with its length.
     pub fn roll(&mut self, (next, len): (Segment, u64)) -> Result<(Arc<Segment>, u64), FileError> {
-        self.push(Operation::general(Kind::End, 0), Some(&[]))?;
+        self.push(Operation::general(Kind::End, 0), Some(Body::default()))?;
         self.flush()?;
         let full = std::mem::replace(&mut self.active, Arc::new(next));
         let full = (full, std::mem::replace(&mut self.written, len));
