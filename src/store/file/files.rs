@@ -118,6 +118,8 @@ pub fn is_meta_damaged(
     stream: &str,
     keys: Option<&KeyRing>,
 ) -> Result<bool, FileError> {
+    // Under a wrong key, a missing file must not make the stream pass for damaged.
+    asset_key(fs, &dir.join(layout::META_KEY), stream, keys)?;
     Ok(!sealed_meta(fs, dir, stream, stream, keys)?.sum_matches)
 }
 
