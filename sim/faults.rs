@@ -216,6 +216,7 @@ impl Injection {
                 let max_ns = sim.plan.clock_step_max.as_nanos() as u64;
                 let step_ns = sim.world.below(2 * max_ns) as i64 - max_ns as i64;
                 sim.clock_steps.update(|sum| sum + Duration::from_nanos(step_ns.unsigned_abs()));
+                sim.note(format_args!("its clock steps by {} ms", step_ns / 1_000_000));
                 node.host.step_wall(step_ns);
             }
             _ => {

@@ -1,6 +1,6 @@
 //! Purged, expired and erased messages leave the blocks of every replica in time.
 
-use super::{Cluster, MILLI, leader, start, with_cluster};
+use super::{Cluster, MILLI, SETTLE, leader, start, with_cluster, within};
 use nats_server::base::sim::Death;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -116,4 +116,31 @@ fn a_rollup_takes_effect_in_the_blocks_of_a_replica_that_is_killed_after_it() {
             assert_eq!((holders(cluster, "hidden"), cluster.stream(at).state().messages), (0, 3));
         });
     }
+}
+
+#[test]
+fn a_stream_that_was_replaced_under_earlier_clocks_leaves_a_server_that_was_down() {
+    with_cluster(async |cluster| {
+        create(cluster, json!({})).await;
+        cluster.send(SECRET).await;
+        cluster.servers[2].0.die(Death::Kill);
+        (0..2).for_each(|at| cluster.servers[at].0.host().step_wall(-3_600_000_000_000));
+        cluster.world.sleep(SETTLE).await;
+        let deleted = cluster.request("$JS.API.STREAM.DELETE.S", "").await.unwrap().json();
+        assert_eq!(deleted["success"], true, "{deleted}");
+        create(cluster, json!({})).await;
+        // Their snapshots skip the deletion.
+        for at in 0..2 {
+            let (process, server) = cluster.servers[at].clone();
+            within(&process, async move { server.shutdown().await }).await;
+            process.die(Death::Kill);
+            cluster.servers[at] = start(process.host().start()).await;
+        }
+        cluster.world.sleep(SETTLE).await;
+        cluster.restart(2).await;
+        for (path, content) in cluster.servers[2].0.host().disk().files() {
+            let is_block = path.extension().is_some_and(|end| end == "blk");
+            assert!(!is_block || memchr::memmem::find(&content, b"hidden").is_none(), "{path:?}");
+        }
+    });
 }

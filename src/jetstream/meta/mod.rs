@@ -39,9 +39,10 @@ use crate::jetstream::context::Context;
 use crate::jetstream::group::node::ASK_STATSZ;
 use crate::jetstream::group::{Balancer, Beats, Group, GroupSetup, Holder, Node, Owner, Pulser};
 use crate::jetstream::plan::peers::Peer;
+use crate::jetstream::plan::table::Change;
 use crate::model::StorageType;
 use crate::raft::log::LogError;
-use crate::raft::wire::{Extension, PeerId, PeerState};
+use crate::raft::wire::{EntryKind, Extension, PeerId, PeerState};
 use arc_swap::ArcSwap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -141,6 +142,12 @@ impl Cluster {
         let status = group.status();
         let replayed = group.last_change();
         self.node.meta.lock().begin(replayed, status.is_doubtful);
+        // A leader's snapshot may replace these entries before they are applied.
+        for entry in group.entries() {
+            let items = entry.entries().filter(|item| item.kind == EntryKind::Normal);
+            let created = Vec::from_iter(items.filter_map(|it| Change::stream_created(it.data)));
+            self.node.meta.lock().earlier.extend(created);
+        }
         // A meta log that was at rest is whole after a power cut, but the assets' folders need not be.
         let may_have_lost = status.is_doubtful
             || self.node.shared_logs().is_some_and(|logs| logs.follows_power_cut());

@@ -20,7 +20,7 @@ pub struct MetaState {
     pub lease: TableLease,
     /// Where the latest leader's log ended when this server first heard it, until that is applied.
     pub leader_at: Option<u64>,
-    /// The times of creation of the streams that tables have had before the confirmed one.
+    /// The times of creation of the streams that the log or its tables have had before the confirmed table.
     pub earlier: SortedSet<i64>,
     /// The log was empty at the start, so it says nothing about the streams in the store.
     pub is_blank: bool,

@@ -50,6 +50,12 @@ pub enum Change {
 pub struct BadEntry;
 
 impl Change {
+    /// The time of creation of the stream that an entry assigns, if it assigns one.
+    pub fn stream_created(entry: &[u8]) -> Option<i64> {
+        let text = entry.strip_prefix(&[Op::AssignStream as u8])?;
+        Some(StreamAssignment::read(text)?.created.unix_ns())
+    }
+
     /// Reads an entry.
     ///
     /// # Errors
