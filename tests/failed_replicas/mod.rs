@@ -7,6 +7,7 @@ mod failover;
 mod full_disks;
 mod hand_overs;
 mod ids;
+mod late_requests;
 mod leaders;
 mod memory;
 mod mqtt;

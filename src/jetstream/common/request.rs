@@ -63,6 +63,12 @@ pub struct Request {
     pub queued: Option<Mono>,
 }
 
+/// Identifies a request on all servers: the unique reply subject that its import has given it,
+/// without a gateway's prefix.
+pub fn request_id(reply: &[u8]) -> Option<&str> {
+    Some(std::str::from_utf8(reply).ok()?.split_once("_R_.")?.1)
+}
+
 impl Request {
     /// A request of no connection, as the server has posted it.
     pub(crate) fn of_post(post: &Post<'_>) -> Self {

@@ -3,6 +3,7 @@
 use super::Cluster;
 use crate::broker::Posts;
 use crate::jetstream::assets::TICK;
+use crate::jetstream::common::request::request_id;
 use crate::jetstream::events::{DomainLeader, ServerRemoved};
 use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
 use crate::jetstream::plan::lifecycle::Lifecycle;
@@ -130,6 +131,9 @@ impl Cluster {
             let mut is_forwarded = false;
             let before = {
                 let mut meta = self.node.meta.lock();
+                if let Some(id) = request_id(change.reply().as_bytes()) {
+                    meta.note_request(self.ctx.hub.seed.hash(id.as_bytes()));
+                }
                 change.mark_growth(&meta.table);
                 if let Some(proposed) = &mut meta.proposed
                     && !proposed.own.remove(index)

@@ -6,7 +6,11 @@ use super::table::{Change, Table};
 use super::table_lease::TableLease;
 use crate::base::limits::{PROPOSAL_COST, UNAPPLIED_BYTES_MAX};
 use crate::base::sorted::{SortedMap, SortedSet};
+use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// How many of the latest changes are remembered with their requests.
+const REQUESTS_KEPT: usize = 4096;
 
 /// The table, and what the leader has proposed for it.
 #[derive(Debug, Default)]
@@ -31,6 +35,8 @@ pub struct MetaState {
     pub is_removal_new: bool,
     /// Streams that replayed entries deleted, with their accounts.
     pub deleted: SortedSet<(String, String)>,
+    /// Hashes of the ids of the requests that the latest entries have carried out.
+    requests: VecDeque<u64>,
 }
 
 /// The table as it will be when all proposals are committed.
@@ -102,6 +108,19 @@ impl MetaState {
             self.deleted.insert((gone.account().to_owned(), gone.config.name.clone()));
             self.earlier.insert(gone.created.unix_ns());
         }
+    }
+
+    /// Notes that an entry has carried out the request whose id has this hash.
+    pub fn note_request(&mut self, hash: u64) {
+        if self.requests.len() == REQUESTS_KEPT {
+            self.requests.pop_front();
+        }
+        self.requests.push_back(hash);
+    }
+
+    /// Whether one of the latest entries has carried out this request.
+    pub fn has_request(&self, hash: u64) -> bool {
+        self.requests.contains(&hash)
     }
 
     /// Whether the store may still hold an earlier stream of this name.

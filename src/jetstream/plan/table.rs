@@ -94,6 +94,14 @@ impl Change {
         entry
     }
 
+    /// The reply subject of the request that has caused the change; empty without one.
+    pub fn reply(&self) -> &str {
+        match self {
+            Self::Stream(one) | Self::StreamUpdate(one) | Self::StreamGone(one) => &one.reply,
+            Self::Consumer(one) | Self::ConsumerGone(one) => &one.reply,
+        }
+    }
+
     /// The account and stream that the change affects.
     pub fn place(&self) -> (&str, &str) {
         match self {

@@ -14,7 +14,7 @@ use crate::base::sorted::SortedMap;
 use crate::base::{Mono, json};
 use crate::jetstream::api::replay::letters_stream;
 use crate::jetstream::api::{AGAIN, Call, Outcome, Place, Role, Route, respond, resume};
-use crate::jetstream::common::request::{ApiLane, Request};
+use crate::jetstream::common::request::{ApiLane, Request, request_id};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::JsAccount;
@@ -33,16 +33,10 @@ const COST_MIN: usize = 2 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Reminder {
-    /// See [`id`].
+    /// See [`request_id`].
     id: String,
     /// The group and term that the sender has handed over; `None` for a question about a new asset.
     ceded: Option<(String, u64)>,
-}
-
-/// Identifies a request on all servers: the unique reply subject that its import has given it,
-/// without a gateway's prefix.
-fn id(request: &Request) -> Option<&str> {
-    Some(std::str::from_utf8(&request.reply).ok()?.split_once("_R_.")?.1)
 }
 
 /// A request that this server has left to the leader of a group.
@@ -122,8 +116,17 @@ impl ClusterApi {
         route: &Route,
         lane: ApiLane,
     ) -> Result<Role, Outcome> {
+        // A cut link can bring a copy after the last leader has carried the request out. A deletion
+        // would then hit the successor of its stream.
+        let hash = request_id(&call.request.reply).map(|id| self.ctx.hub.seed.hash(id.as_bytes()));
         let role = self.role(call, route.place);
-        let Some(id) = id(call.request).filter(|_| !call.request.is_recalled) else { return role };
+        let is_done = |hash| self.node.meta.lock().has_request(hash);
+        if role.is_ok() && lane == ApiLane::Change && hash.is_some_and(is_done) {
+            return Err(Outcome::Silence);
+        }
+        let Some(id) = request_id(&call.request.reply).filter(|_| !call.request.is_recalled) else {
+            return role;
+        };
         let group = self.responsible_group(call, route.place, lane);
         if let Some(group) = &group
             && let Some(ceded) = group.ceded_term()
@@ -165,7 +168,7 @@ impl ClusterApi {
             && matches!(self.role(call, route.place), Err(Outcome::Silence))
             && group.as_ref().is_none_or(|group| group.ceded_term().is_none())
             && !self.asks_about_new_asset(call, route.place);
-        if is_ignored && let (Some(id), Some(group)) = (id(call.request), group) {
+        if is_ignored && let (Some(id), Some(group)) = (request_id(&call.request.reply), group) {
             self.keep_ignored(call, id, &group, lane);
         }
         is_ignored
