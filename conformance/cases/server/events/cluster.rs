@@ -68,6 +68,16 @@ async fn enters(server: &Server, options: Value) -> Option<Raw> {
     (!refused).then_some(c)
 }
 
+/// The next event with another number of connections than `before`. A server may repeat its numbers at any time.
+async fn next_count(sys: &mut Asker, before: u64) -> Value {
+    loop {
+        let (_, event) = sys.event().await;
+        if event["conns"] != before {
+            return event;
+        }
+    }
+}
+
 async fn numbers_of_connections(cx: Cx) {
     let [first, second] = servers(&cx, [ACCOUNTS, ACCOUNTS]).await;
     let mut sys = Asker::system(&first).await;
@@ -76,12 +86,12 @@ async fn numbers_of_connections(cx: Cx) {
     let mut clients = Vec::new();
     for count in 1..=4 {
         clients.push(Asker::user(&second, "a", "a").await);
-        let (_, event) = sys.event().await;
+        let event = next_count(&mut sys, count - 1).await;
         assert_eq!((&event["conns"], &event["server"]["id"]), (&json!(count), &other));
     }
     for count in (0..4).rev() {
         clients.pop();
-        assert_eq!(sys.event().await.1["conns"], count);
+        assert_eq!(next_count(&mut sys, count + 1).await["conns"], count);
     }
     sys.raw.expect_nothing(Duration::from_millis(100)).await;
 }
