@@ -81,9 +81,11 @@ impl Turn<'_> {
         if self.leading().is_some() {
             return self.propose_tick();
         }
-        let is_own_view = match self.stream.replica().filter(|_| self.is_replicated()) {
-            Some(replica) => replica.has_leader_without_stamps(),
-            None => Some(true),
+        // Timers also run before a stream has joined its group, and while it leaves that at a stop.
+        let is_own_view = match self.stream.replica() {
+            Some(replica) if self.is_replicated() => replica.has_leader_without_stamps(),
+            Some(replica) => (!replica.assignment().group.is_replicated()).then_some(true),
+            None => (!self.stream.ctx.is_clustered()).then_some(true),
         };
         let is_catching_up = self.stream.replica().is_some_and(|it| it.is_catching_up());
         let limits = self.rules.limits;

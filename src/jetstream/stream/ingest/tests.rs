@@ -122,6 +122,20 @@ async fn nothing_is_acknowledged_before_it_is_durable() {
 }
 
 #[tokio::test]
+async fn a_stream_of_a_cluster_takes_no_limits_from_its_table_before_it_has_joined_its_group() {
+    let bench = Bench::new(CrashFs::default(), false);
+    let stream = create_stream(&bench.account, config(), false).unwrap();
+    (0..2).for_each(|_| bench.publish("foo", "", b""));
+    stream.ctx.join(Weak::<()>::new());
+    stream
+        .update(StreamConfig { max_msgs: 1, ..StreamConfig::clone(&stream.config()) }, true)
+        .unwrap();
+    // The update has set a timer that does this.
+    stream.enforce_limits();
+    assert_eq!(stream.state().messages, 2);
+}
+
+#[tokio::test]
 async fn a_batch_that_was_cut_short_is_removed() {
     let bench = Bench::new(CrashFs::default(), false);
     let stream =
