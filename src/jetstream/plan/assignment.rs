@@ -1,10 +1,12 @@
 //! Which servers have a stream or a consumer, in upstream's JSON. Go: `streamAssignment`,
 //! `consumerAssignment`, `raftGroup`.
 
+use super::consumer_config;
 use super::desired::Desired;
 use crate::base::json::{self, is_zero};
 use crate::base::limits::REMOVED_CONFIG_MAX;
 use crate::base::sorted::SortedMap;
+use crate::ds::generic_sublist::SimpleSublist;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::DeferredResponse;
 use crate::model::{
@@ -360,6 +362,8 @@ pub struct Assigned {
     pub consumers: SortedMap<String, Arc<ConsumerAssignment>>,
     /// When the last of them was created, counting deleted ones since the last snapshot.
     pub newest_ns: i64,
+    /// Their filters, from the first look-up until they change.
+    pub(super) filters: Arc<OnceLock<SimpleSublist>>,
 }
 
 impl Assigned {
@@ -369,7 +373,21 @@ impl Assigned {
         consumers: SortedMap<String, Arc<ConsumerAssignment>>,
     ) -> Self {
         let newest_ns = consumers.values().map(|it| it.created.unix_ns()).max().unwrap_or(0);
-        Self { stream, consumers, newest_ns }
+        Self { stream, consumers, newest_ns, filters: Arc::default() }
+    }
+
+    /// Whether the filters of any consumer match `subject`.
+    pub fn has_consumer_for(&self, subject: &[u8]) -> bool {
+        let index = || {
+            let mut index = SimpleSublist::new();
+            for consumer in self.consumers.values() {
+                // Validation has refused invalid filters.
+                consumer_config::filters_or_all(&consumer.config)
+                    .for_each(|it| _ = index.insert(it, ()));
+            }
+            index
+        };
+        self.filters.get_or_init(index).has_interest(subject)
     }
 
     /// The configuration of `asked`, and perhaps those of its siblings, by name. Only its own is sure to

@@ -296,6 +296,7 @@ impl Table {
             Change::Consumer(consumer) => {
                 if let Some(stream) = self.stream_mut(account, name) {
                     stream.consumers.insert(consumer.name.clone(), consumer.clone());
+                    stream.filters = Arc::default();
                     stream.newest_ns = stream.newest_ns.max(consumer.created.unix_ns());
                 }
             }
@@ -307,6 +308,7 @@ impl Table {
                         == Some(&consumer.group.name)
                     {
                         stream.consumers.remove(&consumer.name);
+                        stream.filters = Arc::default();
                     }
                 }
             }
@@ -434,6 +436,30 @@ mod tests {
         assert!(table.encode().is_empty() && table.catalogs.is_empty());
         assert!(Change::decode(b"").is_err() && Change::decode(b"\x63{}").is_err());
         assert!(Table::decode(b"damaged").is_err());
+    }
+
+    #[test]
+    fn the_filters_of_a_stream_follow_its_consumers() {
+        let client = || Requester::of_account("A", "C");
+        let config = StreamConfig { name: "S".to_owned(), ..StreamConfig::default() };
+        let stream = StreamAssignment::new(client(), Time::from_unix_ns(7), config, group("s"));
+        let consumer = |filter: &str| {
+            let config = ConsumerConfig { filter_subject: filter.to_owned(), ..Default::default() };
+            let created = Time::from_unix_ns(8);
+            Arc::new(ConsumerAssignment::new(client(), created, ("S", "D"), config, group("c")))
+        };
+        let mut table = Table::default();
+        for (change, wanted) in [
+            (Change::Stream(Arc::new(stream)), [false, false]),
+            (Change::Consumer(consumer("a.*")), [true, false]),
+            (Change::Consumer(consumer("b")), [false, true]),
+            (Change::Consumer(consumer("")), [true, true]),
+            (Change::ConsumerGone(consumer("")), [false, false]),
+        ] {
+            table.apply(&change);
+            let stream = table.get("A", "S").unwrap();
+            assert_eq!([&b"a.1"[..], b"b"].map(|it| stream.has_consumer_for(it)), wanted);
+        }
     }
 
     #[test]

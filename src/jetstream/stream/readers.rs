@@ -9,7 +9,7 @@ use super::filter_index::FilterIndex;
 use super::removals::{Removals, gone};
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::{Posts, Work};
-use crate::jetstream::plan::consumer_config;
+use crate::jetstream::plan::consumer_config::filters_or_all;
 use crate::model::ConsumerConfig;
 use crate::store::stream::StreamStore;
 use std::sync::Arc;
@@ -53,12 +53,6 @@ struct Change {
     woken: Vec<Arc<dyn Work>>,
 }
 
-/// A consumer's filters; `>` if it has none.
-pub(super) fn filters(config: &ConsumerConfig) -> impl Iterator<Item = &[u8]> {
-    let all = consumer_config::filters(config).next().is_none().then_some(&b">"[..]);
-    consumer_config::filters(config).map(String::as_bytes).chain(all)
-}
-
 impl Readers {
     /// An id for a new consumer.
     pub fn next_id(&mut self) -> u64 {
@@ -68,7 +62,7 @@ impl Readers {
 
     /// Adds a consumer with the filters in `config`.
     pub fn insert(&mut self, consumer: Arc<dyn StreamConsumer>, config: Arc<ConsumerConfig>) {
-        for filter in filters(&config) {
+        for filter in filters_or_all(&config) {
             self.by_filter.insert(filter, consumer.id());
         }
         self.by_id.insert(consumer.id(), (consumer, config));
@@ -89,7 +83,7 @@ impl Readers {
 
     fn unindex(&mut self, id: u64) -> Option<Arc<dyn StreamConsumer>> {
         let (consumer, config) = self.by_id.remove(&id)?;
-        for filter in filters(&config) {
+        for filter in filters_or_all(&config) {
             self.by_filter.remove(filter, id);
         }
         Some(consumer)

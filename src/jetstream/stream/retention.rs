@@ -4,13 +4,14 @@
 //! not stored at all if no consumer matches. In a work queue, the one matching consumer's ack
 //! removes it.
 
-use super::readers::{Readers, filters};
+use super::readers::Readers;
 use super::replica::{Purge, Replica};
 use super::{State, Stream, StreamConsumer};
 use crate::base::disk::DiskUse;
 use crate::base::long_step;
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::common::policy::Policy;
+use crate::jetstream::plan::consumer_config::filters_or_all;
 use crate::model::{ConsumerConfig, DeliverPolicy, RetentionPolicy, StorageType};
 use crate::store::stream::{Effects, Filter, StoredMessage};
 use crate::wire::subject;
@@ -158,7 +159,7 @@ impl<'a> InterestCheck<'a> {
         self.holder.as_ref().is_some_and(|holder| {
             let config = holder.config();
             holder.in_progress().end <= seq
-                && filters(&config).any(|own| subject::strict_subset_match(filter, own))
+                && filters_or_all(&config).any(|own| subject::strict_subset_match(filter, own))
         })
     }
 }
@@ -278,9 +279,9 @@ pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64
     if !drops_unwanted(stream) {
         return;
     }
-    let searches: Vec<&[u8]> = match filters(config).count() > SEARCHES_MAX {
+    let searches: Vec<&[u8]> = match filters_or_all(config).count() > SEARCHES_MAX {
         true => vec![b">"],
-        false => filters(config).collect(),
+        false => filters_or_all(config).collect(),
     };
     if !decides(stream) || awaits_consumers(stream) {
         stream.replica().inspect(|replica| replica.sweep_from(1));

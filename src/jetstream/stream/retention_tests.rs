@@ -40,7 +40,7 @@ impl StreamConsumer for Reader {
     }
     fn needs(&self, seq: u64, to: &[u8]) -> bool {
         seq >= self.in_progress().start
-            && filters(&self.config).any(|own| subject::matches(to, own))
+            && filters_or_all(&self.config).any(|own| subject::matches(to, own))
     }
     fn in_progress(&self) -> Range<u64> {
         let next = self.floor.load(Ordering::Relaxed) + 1;

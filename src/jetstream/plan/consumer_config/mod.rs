@@ -135,3 +135,9 @@ pub fn filters(config: &ConsumerConfig) -> impl Iterator<Item = &String> {
     let single = Some(&config.filter_subject).filter(|filter| !filter.is_empty());
     config.filter_subjects.iter().chain(single)
 }
+
+/// A consumer's filters; `>` if it has none.
+pub fn filters_or_all(config: &ConsumerConfig) -> impl Iterator<Item = &[u8]> {
+    let all = filters(config).next().is_none().then_some(&b">"[..]);
+    filters(config).map(String::as_bytes).chain(all)
+}

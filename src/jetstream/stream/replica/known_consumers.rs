@@ -12,7 +12,6 @@ use super::state::{SOON, Timer};
 use crate::jetstream::group::{Group, Node};
 use crate::jetstream::stream::{Stream, retention};
 use crate::raft::core::LOST_QUORUM;
-use crate::store::stream::Filter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -135,11 +134,6 @@ impl Replica {
         };
         let table = node.table();
         let known = table.get(assignment.account(), &assignment.config.name);
-        let matches = |filter: &String| Filter::of(filter.as_bytes()).matches(subject);
-        let mut consumers = known.into_iter().flat_map(|known| known.consumers.values());
-        consumers.any(|consumer| match &consumer.config.filter_subjects[..] {
-            [] => matches(&consumer.config.filter_subject),
-            filters => filters.iter().any(matches),
-        })
+        known.is_some_and(|known| known.has_consumer_for(subject))
     }
 }
