@@ -4,6 +4,7 @@
 mod admissions;
 mod backlogs;
 mod bad_disks;
+mod catch_ups;
 mod failover;
 mod full_disks;
 mod hand_overs;

@@ -198,7 +198,16 @@ impl Turn<'_> {
             if (self.is_spent || early_end == Some(done)) && pace != Pace::Whole {
                 return self.leave_rest(entries, done);
             }
-            self.ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.roster.enter_term(term));
+            let Some(pipeline) = &mut self.ingest.pipeline else { return Applied::Failed };
+            pipeline.roster.enter_term(term);
+            if pipeline.final_state.as_ref().is_some_and(|end| end.term < term) {
+                // Removing its file takes a sync.
+                if pace == Pace::Brief {
+                    return self.leave_rest(entries, done);
+                }
+                pipeline.final_state = None;
+                self.stream.remove_final_state_file();
+            }
             let is_plain = item.kind == EntryKind::Normal
                 && item.data.first() == Some(&MESSAGE)
                 && *expects_plain.get_or_insert_with(|| self.expects_plain(end))
@@ -530,7 +539,9 @@ impl Turn<'_> {
                 self.store.last_seq() + 1,
             )
         });
-        let seq = self.apply_if(wanted, &checked)?;
+        let next = self.store.last_seq() + 1;
+        let is_removed = self.pending_final_state().is_some_and(|end| end.has_removed(next));
+        let seq = self.apply_if(wanted && !is_removed, &checked)?;
         // A fast batch sends its own acks.
         let is_fast = self.note_fast(message.reply, seq, message.time_ns);
         if self.sends_acks() {

@@ -6,7 +6,8 @@ use super::directives::Directives;
 use super::timers::Task;
 use crate::jetstream::group::Node;
 use crate::jetstream::stream::Stream;
-use crate::jetstream::stream::replica::{Entry, Gap, Message};
+use crate::jetstream::stream::replica::{Entry, FinalState, Gap, Message};
+use crate::model::StorageType;
 use crate::store::ids::KnownId;
 use crate::store::message;
 use crate::store::stream::{NewMessage, StoreError};
@@ -100,6 +101,75 @@ impl Stream {
         written && fit
     }
 
+    /// Keeps a part of a catch-up if it is the [`FinalState`], and returns whether it was. Blocks.
+    pub(in crate::jetstream::stream) fn take_final_state(self: &Arc<Self>, part: &[u8]) -> bool {
+        let Some(end) = FinalState::decode(part) else { return false };
+        if let Some(dir) = self.dir().filter(|_| self.config().storage == StorageType::File)
+            && let Err(e) = FinalState::save(self.ctx.hub.env.fs(), &dir, part)
+        {
+            self.ctx.hub.log.warn(format_args!("{}: {e}", dir.display()));
+        }
+        self.lock().ingest.pipeline.iter_mut().zip([end]).for_each(|(pipeline, end)| {
+            pipeline.final_state = Some(Arc::new(end));
+        });
+        true
+    }
+
+    /// Goes on towards the final state of a catch-up from before the start, if there is one. Blocks.
+    pub(in crate::jetstream::stream) fn resume_final_state(self: &Arc<Self>) {
+        let saved = self.dir().and_then(|dir| FinalState::load(self.ctx.hub.env.fs(), &dir));
+        if let Some(pipeline) = &mut self.lock().ingest.pipeline {
+            pipeline.final_state = saved.map(Arc::new);
+        }
+        self.remove_by_final_state();
+    }
+
+    /// Removes the stored messages that the final state lacks. Blocks.
+    pub(in crate::jetstream::stream) fn remove_by_final_state(self: &Arc<Self>) {
+        let Some((end, _)) = self.final_state() else { return };
+        self.write(|turn| {
+            // Later sequences are left to the log, whose entries also have ids and positions of sources.
+            let first_seq = end.state.first_seq.min(turn.store.last_seq() + 1);
+            let own = turn.store.fast_state();
+            if own.messages > 0 && first_seq > own.first_seq {
+                turn.store.compact(first_seq)?;
+            }
+            turn.store.sync_deleted(&end.state.deleted)
+        });
+    }
+
+    /// The final state of the last catch-up, and whether the store has reached it.
+    fn final_state(&self) -> Option<(Arc<FinalState>, bool)> {
+        let state = self.lock();
+        let end = state.ingest.pipeline.as_ref()?.final_state.clone()?;
+        let is_reached = state.store.get().last_seq() >= end.state.last_seq;
+        Some((end, is_reached))
+    }
+
+    /// Whether the store lacks messages that were removed only after its last one. Its state is then
+    /// that of no index.
+    pub(in crate::jetstream::stream) fn awaits_final_state(&self) -> bool {
+        matches!(self.final_state(), Some((_, false)))
+    }
+
+    pub(in crate::jetstream::stream) fn has_reached_final_state(&self) -> bool {
+        matches!(self.final_state(), Some((_, true)))
+    }
+
+    /// Durably forgets the final state. Blocks.
+    pub(in crate::jetstream::stream) fn forget_final_state(&self) {
+        self.lock().ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.final_state = None);
+        self.remove_final_state_file();
+    }
+
+    pub(super) fn remove_final_state_file(&self) {
+        if let Some(dir) = self.dir().filter(|_| self.config().storage == StorageType::File)
+            && let Err(e) = FinalState::remove(self.ctx.hub.env.fs(), &dir)
+        {
+            self.ctx.hub.log.error(format_args!("{}: {e}", dir.display()));
+        }
+    }
+
     /// Adds the ids that the leader knows.
     pub(in crate::jetstream::stream) fn adopt_ids(self: &Arc<Self>, mut ids: Vec<KnownId>) {
         self.write(|turn| {
@@ -127,6 +197,12 @@ impl Stream {
 }
 
 impl Turn<'_> {
+    /// The final state of the last catch-up, unless the store has reached it.
+    pub(super) fn pending_final_state(&self) -> Option<&FinalState> {
+        let end = self.ingest.pipeline.as_ref()?.final_state.as_deref()?;
+        (self.store.last_seq() < end.state.last_seq).then_some(end)
+    }
+
     /// Removes the messages after `seq`, and forgets their ids.
     pub(super) fn rewind(&mut self, seq: u64) -> Result<(), StoreError> {
         self.is_changed = true;

@@ -21,7 +21,7 @@ use crate::broker::{Posts, service};
 use crate::jetstream::errors;
 use crate::jetstream::stream::replica::entries::{MESSAGE, MESSAGE_PACKED};
 use crate::jetstream::stream::replica::{
-    Delete, Gap, LoggedRoster, Message, Roster, Stamp, batch_head,
+    Delete, FinalState, Gap, LoggedRoster, Message, Roster, Stamp, batch_head,
 };
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::{DiscardPolicy, RetentionPolicy, StreamConfig};
@@ -78,6 +78,8 @@ pub struct Pipeline {
     pub roster_snapshot: u64,
     /// Entries were skipped since the last stamp, so the store's limits may not be the log's.
     pub doubts_limits: bool,
+    /// The end of the last catch-up, until the store has durably reached it.
+    pub final_state: Option<Arc<FinalState>>,
     pub plain_end: super::plain::PlainEnd,
     /// Only on the leader.
     pub leading: Option<Leading>,

@@ -25,6 +25,7 @@ impl Turn<'_> {
             .pipeline
             .as_ref()
             .is_some_and(|pipeline| pipeline.open.is_none() && !pipeline.doubts_limits)
+            && self.pending_final_state().is_none()
             && self.rules.republish.is_none()
             && !config.allow_msg_counter
             && !config.allow_msg_schedules

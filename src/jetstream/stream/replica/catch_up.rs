@@ -1,7 +1,7 @@
 //! The follower's side of a catch-up: fetches the messages that the group's log does not have any
 //! more from the leader. Go: `processSnapshot`.
 
-use super::{Entry, Replica};
+use super::{Entry, FinalState, Replica};
 use crate::base::json;
 use crate::broker::service;
 use crate::jetstream::group::{Group, Owner, ReplicaState, Transition};
@@ -51,6 +51,8 @@ pub struct SyncRequest {
     pub source: String,
     /// The requester needs a reply subject only now and then. Upstream's servers ignore this.
     pub batch_acks: bool,
+    /// The requester wants a [`FinalState`] before the last part. Upstream's servers ignore this.
+    pub final_state: bool,
 }
 
 /// What the parts of a catch-up amount to so far.
@@ -95,12 +97,12 @@ async fn pass_log_on(group: &Group) {
     group.step_down(successor);
 }
 
-/// Whether a part is a gap, a message or the end of a catch-up.
+/// Whether a part is a gap, a message, the final state or the end of a catch-up.
 fn is_readable(part: &[u8]) -> bool {
     match Entry::decode(part) {
         Some(Entry::Gap(_)) => true,
         Some(Entry::Message(body)) => body.message(&mut Vec::new()).is_some(),
-        _ => part.is_empty(),
+        _ => part.is_empty() || FinalState::decode(part).is_some(),
     }
 }
 
@@ -216,7 +218,10 @@ impl Replica {
                 min_applied,
                 source,
                 batch_acks: true,
+                final_state: true,
             };
+            // The next leader may have other messages under the sequences that the last one had removed.
+            stream.forget_final_state();
             let asked = leadership(group);
             let store = |parts: &[&[u8]]| self.store_parts(stream, group, &request, parts);
             if let Err(Failure { problem, pause }) = self.fetch(group, &request, store).await {
@@ -228,6 +233,7 @@ impl Replica {
         }
         sync_full_blocks(false);
         if is_complete() {
+            stream.remove_by_final_state();
             self.fetch_ids(stream, group, had).await;
         }
         // No log has these messages, and a move may remove their other copies next.
@@ -258,7 +264,10 @@ impl Replica {
         }
         let fits =
             stream.ctx.hub.env.space().has_room_for(parts.iter().map(|it| it.len() as u64).sum());
-        if !fits || !stream.store_fetched(parts.iter().copied()) {
+        // The state is durable before the last message, after which a restart would not ask again.
+        let messages = parts.iter().copied().filter(|part| !stream.take_final_state(part));
+        let messages = Vec::from_iter(messages);
+        if !fits || !stream.store_fetched(messages.into_iter()) {
             Progress::Refused
         } else if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
             Progress::Complete

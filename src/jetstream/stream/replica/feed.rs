@@ -2,7 +2,7 @@
 
 use super::catch_up::{LONG_PAUSE, POLL, SyncRequest};
 use super::entries::{MESSAGE, Message};
-use super::{Gap, Replica};
+use super::{FinalState, Gap, Replica};
 use crate::base::{Mono, json, text};
 use crate::broker::{Posts, service};
 use crate::jetstream::group::{Group, Node, ReplicaState};
@@ -135,6 +135,15 @@ impl Replica {
         let is_logged = request.min_applied <= status.last.1;
         let needed = if is_logged { request.min_applied } else { status.commit };
         self.wait_until(None, || group.status().applied >= needed || !self.leads()).await;
+        // The peer removes what this leader lacks, which may be a lost block until it has compared.
+        let is_replaced =
+            || self.state.lock().feeds.get(&request.peer).is_none_or(|it| it.to != to);
+        while request.final_state && self.leads() && self.awaits_first_comparison() {
+            if is_replaced() || stream.ctx.tasks.is_cancelled() {
+                return;
+            }
+            stream.ctx.hub.env.clock().sleep(POLL).await;
+        }
         if stream.state().last_seq < request.last_seq {
             // Sending a gap instead would lose messages that another replica may have.
             self.warn(&format!("sequence {} is not here, stepping down", request.last_seq));
@@ -191,7 +200,7 @@ impl Replica {
                 let mut posted = Ok(next);
                 service::publish(&node.ctx.hub, node.endpoint(), |posts| {
                     posted =
-                        self.post_batch(stream, &mut window, (next, last), (to, &inbox), posts);
+                        self.post_batch(stream, &mut window, (request, next), (to, &inbox), posts);
                 });
                 next = posted.map_err(|e| {
                     stream.repair_after(&e);
@@ -234,14 +243,14 @@ impl Replica {
         &self,
         stream: &Stream,
         window: &mut Window<'_>,
-        (mut next, last): (u64, u64),
+        (request, mut next): (&SyncRequest, u64),
         (to, inbox): (&[u8], &str),
         posts: &mut Posts,
     ) -> Result<u64, StoreError> {
         let (now, end) = (stream.ctx.hub.env.clock().now(), window.bytes + BATCH_BYTES);
         let (mut found, mut part, mut reply) =
             (StoredMessage::default(), Vec::new(), String::new());
-        let mut is_over = false;
+        let (last, mut is_over) = (request.last_seq, false);
         while !is_over {
             let seq = stream.part(next, last, &mut found, &mut part)?;
             self.state.lock().only_copy.note_sent(seq);
@@ -250,6 +259,13 @@ impl Replica {
             is_over = next > last || window.bytes >= end || !window.has_room(now);
             if is_over || window.acks_each_part {
                 reply = format!("{inbox}.{seq}");
+            }
+            if next > last
+                && request.final_state
+                && let ReplicaState::Leading(term) = self.state()
+                && let Some(state) = FinalState::encode(term, stream.lock().store.get())
+            {
+                window.node.post(posts, to, b"", &state);
             }
             window.node.post(posts, to, reply.as_bytes(), &part);
         }

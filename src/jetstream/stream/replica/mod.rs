@@ -14,6 +14,7 @@
 //! | `reopened.rs` | which messages were published since the replica was opened |
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
 //! | `feed.rs` | serving those messages |
+//! | `final_state.rs` | ending a catch-up with the leader's state at one index |
 //! | `missed_ids.rs` | fetching the ids of those that are gone |
 //! | `admission.rs` | a place in the log for each new consumer |
 //! | `roster.rs` | the consumers that the log names |
@@ -39,6 +40,7 @@ mod compare;
 mod drain;
 pub mod entries;
 mod feed;
+mod final_state;
 mod known_consumers;
 mod missed_ids;
 mod only_copy;
@@ -51,6 +53,7 @@ mod state;
 mod verdict;
 
 pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, Stamp, batch_head};
+pub(super) use final_state::FinalState;
 pub(super) use repair::mark_holes;
 pub(super) use roster::{LoggedRoster, Roster};
 
@@ -216,6 +219,7 @@ impl Replica {
             // No other server has older entries for this replica.
             self.note_old_end(stream);
             self.release_readers(stream);
+            stream.forget_final_state();
         }
         if !group.is_replicated() {
             self.check_holes(stream);
@@ -249,6 +253,7 @@ impl Replica {
         let group = self.start_group(setup, Arc::downgrade(self))?;
         self.check_holes(stream);
         if !is_new {
+            stream.resume_final_state();
             stream.scrub();
             self.load_roster(stream, &group);
             if group.status().is_doubtful && stream.state().last_seq > 0 {
@@ -285,6 +290,10 @@ impl Replica {
         if group.is_some() && matches!(self.state(), ReplicaState::Leading(_)) {
             // The messages in flight may have ended with the last term.
             stream.sourcing.suspend();
+        }
+        if stream.awaits_final_state() {
+            // A power cut has taken the entries that led to it.
+            stream.forget_final_state();
         }
         if let Some(group) = &group
             && std::mem::take(&mut self.state.lock().has_initial_state)
@@ -444,7 +453,9 @@ impl Replica {
             let status = group.status();
             status.leader.is_none() || status.catches_up || status.applied < status.commit / 10 * 9
         });
-        let lags = lags || self.group().is_some_and(|group| !group.is_in_touch());
+        let lags = lags
+            || self.group().is_some_and(|group| !group.is_in_touch())
+            || stream.awaits_final_state();
         if self.lifecycle.has_failed() {
             names.clear();
         } else if (config.allow_direct || origin.is_some()) && (lags || self.is_catching_up()) {

@@ -145,7 +145,9 @@ impl Replica {
     /// The stream's encoded state, if that matches the applied entries.
     pub(super) fn whole_state(&self, stream: &Stream) -> Option<Vec<u8>> {
         // After an interrupted repair, the store is behind the applied entries.
-        let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
+        let is_whole = !self.is_catching_up()
+            && !stream.awaits_final_state()
+            && stream.applied_seq() <= stream.state().last_seq;
         // A commit may begin or end while the state is encoded, so this is asked before and after.
         let is_whole = is_whole && !stream.is_amid_commit();
         stream
@@ -358,6 +360,7 @@ impl Owner for Replica {
             let (index, name) = (group.status().applied, &self.assignment().group.name);
             stream.logged_roster().save(self.ctx.hub.env.fs(), &dir, name, index);
         }
+        let has_reached = stream.has_reached_final_state();
         let batch = match &mut stream.lock().store {
             Store::File(store) => match store.begin_sync() {
                 Ok(batch) => batch,
@@ -368,7 +371,11 @@ impl Owner for Replica {
             },
             Store::Memory(_) => return Ok(()),
         };
-        batch.run().map(drop)
+        batch.run()?;
+        if has_reached && stream.has_reached_final_state() {
+            stream.forget_final_state();
+        }
+        Ok(())
     }
 
     fn drain<'a>(&'a self, hand_over: &'a HandOver) -> Drain<'a> {
