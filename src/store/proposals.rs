@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 
 /// The owner is asked again if it has not removed a message after this time.
 const RETRY_NS: i64 = 2_000_000_000;
+/// The owner is asked for this many removals at a time, so that publishers get their turns in between.
+const OPEN_MAX: usize = 4096;
+/// It is asked for this many more in any case, since it may be unable to carry out the open ones.
+const STEP_MIN: usize = 64;
 
 /// Messages that the owner was asked to remove and that still exist.
 #[derive(Debug, Default)]
@@ -61,6 +65,11 @@ impl Proposals {
         Some(last)
     }
 
+    /// How many further messages may be proposed in one step.
+    pub(super) fn room(&self) -> usize {
+        OPEN_MAX.saturating_sub(self.by_seq.len()).max(STEP_MIN)
+    }
+
     /// Forgets the request for message `seq`.
     pub(super) fn remove(&mut self, seq: u64, subject: &[u8]) {
         let Some(before) = self.by_seq.remove(&seq) else { return };
@@ -78,9 +87,9 @@ impl Proposals {
         self.by_seq.keys().copied()
     }
 
-    /// The messages to ask for again.
+    /// The messages to ask for again in one step.
     pub(super) fn due(&self, now_ns: i64) -> impl Iterator<Item = u64> {
-        self.again.due(now_ns).map(|(seq, _)| seq)
+        self.again.due(now_ns).map(|(seq, _)| seq).take(OPEN_MAX)
     }
 
     /// When to ask again, if there is any message.

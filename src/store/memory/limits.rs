@@ -84,8 +84,10 @@ impl MemoryStore {
     /// Removes expired messages, or asks the owner to do so. Returns when the next ones expire, if
     /// ever.
     pub(super) fn expire_at(&mut self, now_ns: i64) -> Option<i64> {
-        let mut due = self.take_expired(now_ns);
-        self.expiries.expire(now_ns, |seq, _| {
+        let most = if self.writes_delete_markers() { self.proposals.room() } else { usize::MAX };
+        let mut due = self.take_expired(now_ns, most);
+        let until_ns = self.expiries.due(now_ns).nth(most - 1).map_or(now_ns, |(_, at_ns)| at_ns);
+        self.expiries.expire(until_ns, |seq, _| {
             long_step::count(1);
             due.push(seq);
             true
@@ -106,13 +108,13 @@ impl MemoryStore {
         self.config.subject_delete_marker_ttl.0 >= SECOND_NS
     }
 
-    /// The messages that have exceeded `max_age` since the last call.
-    fn take_expired(&mut self, now_ns: i64) -> Vec<u64> {
+    /// The first `most` messages that have exceeded `max_age` since the last call.
+    fn take_expired(&mut self, now_ns: i64, most: usize) -> Vec<u64> {
         let mut old = Vec::new();
         let Some(oldest_ns) = self.oldest_ns(now_ns) else { return old };
         for (seq, message) in self.messages.range(self.aged_seq..=self.last_seq) {
             if message.ttl_s >= 0 {
-                if message.time_ns > oldest_ns {
+                if message.time_ns > oldest_ns || old.len() == most {
                     break;
                 }
                 old.push(seq);

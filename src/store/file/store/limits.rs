@@ -203,8 +203,10 @@ impl FileStore {
     /// ever.
     pub(super) fn expire_at(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
         let marks = self.writes_delete_markers();
-        let mut due = self.take_expired(now_ns)?;
-        self.expiries.expire(now_ns, |seq, _| {
+        let most = if marks { self.proposals.room() } else { usize::MAX };
+        let mut due = self.take_expired(now_ns, most)?;
+        let until_ns = self.expiries.due(now_ns).nth(most - 1).map_or(now_ns, |(_, at_ns)| at_ns);
+        self.expiries.expire(until_ns, |seq, _| {
             long_step::count(1);
             due.push(seq);
             true
@@ -232,14 +234,14 @@ impl FileStore {
         limit(self.config.max_age.0).map(|max_age| now_ns.saturating_sub_unsigned(max_age))
     }
 
-    /// The messages that have exceeded `max_age` since the last call.
-    fn take_expired(&mut self, now_ns: i64) -> Result<Vec<u64>, StoreError> {
+    /// The first `most` messages that have exceeded `max_age` since the last call.
+    fn take_expired(&mut self, now_ns: i64, most: usize) -> Result<Vec<u64>, StoreError> {
         let mut old = Vec::new();
         let Some(oldest_ns) = self.oldest_ns(now_ns) else { return Ok(old) };
         let mut next = self.next_held(self.aged_seq);
         while let Some(seq) = next {
             if let Some((time_ns, _)) = self.age_of(seq)?.filter(|(_, ttl_s)| *ttl_s >= 0) {
-                if time_ns > oldest_ns {
+                if time_ns > oldest_ns || old.len() == most {
                     break;
                 }
                 old.push(seq);
