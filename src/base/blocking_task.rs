@@ -3,6 +3,7 @@
 //! Each poll of such a task is one blocking job, so it may block on the disk between two `.await`s.
 //! While it waits it holds no thread. A simulation can therefore run it on its only one.
 
+use super::share::ThreadShare;
 use super::tasks::TaskScope;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ impl TaskScope {
     /// Runs `task` on blocking threads until it ends. It is never aborted, so each of its waits
     /// must have a timeout or watch [`TaskScope::cancelled`].
     pub fn spawn_blocking_task(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.poll_in_job(Box::pin(task), Arc::default());
+        self.poll_in_job(Box::pin(task), Arc::default(), None);
     }
 
     /// Like [`TaskScope::spawn_blocking_task`], and waits for the result; `None` after a panic.
@@ -40,21 +41,30 @@ impl TaskScope {
 
     /// Starts a blocking task whose first poll is part of the caller's job.
     pub(super) fn begin_in_this_job(&self, task: BoxFuture) {
-        self.poll_here(task, Arc::default());
+        self.poll_here(task, Arc::default(), None);
     }
 
-    fn poll_in_job(&self, task: BoxFuture, wakeup: Arc<Wakeup>) {
-        let scope = self.clone();
-        self.spawn_blocking(move || scope.poll_here(task, wakeup));
+    /// Starts a blocking task each of whose polls is a job of `share`.
+    pub(super) fn begin_in_share(&self, task: BoxFuture, share: ThreadShare) {
+        self.poll_in_job(task, Arc::default(), Some(share));
     }
 
-    fn poll_here(&self, mut task: BoxFuture, wakeup: Arc<Wakeup>) {
+    fn poll_in_job(&self, task: BoxFuture, wakeup: Arc<Wakeup>, share: Option<ThreadShare>) {
+        let (scope, own) = (self.clone(), share.clone());
+        let poll = move || scope.poll_here(task, wakeup, own);
+        match share {
+            Some(share) => share.spawn(poll),
+            None => self.spawn_blocking(poll),
+        }
+    }
+
+    fn poll_here(&self, mut task: BoxFuture, wakeup: Arc<Wakeup>, share: Option<ThreadShare>) {
         let waker = Waker::from(wakeup.clone());
         if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
             let scope = self.clone();
             self.spawn(async move {
                 wakeup.0.notified().await;
-                scope.poll_in_job(task, wakeup);
+                scope.poll_in_job(task, wakeup, share);
             });
         }
     }

@@ -53,6 +53,11 @@ impl ThreadShare {
         }));
     }
 
+    /// Like [`ThreadShare::spawn_task`], but the task leaves its place to others while it waits.
+    pub fn spawn_in_steps(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.begin_in_share(Box::pin(task), self.clone());
+    }
+
     fn add(&self, job: Job) {
         if let Some(worker) = self.jobs.push(&[], job, 0) {
             start_next(&self.tasks, worker);
@@ -103,6 +108,17 @@ mod tests {
         drop(release);
         tasks.wait().await;
         assert!(order.try_iter().eq(0..10));
+    }
+
+    #[tokio::test]
+    async fn a_task_in_steps_has_no_place_while_it_waits() {
+        let tasks = TaskScope::new();
+        let share = ThreadShare::new(&tasks, 1);
+        let ((give, take), (done, is_done)) = (tokio::sync::oneshot::channel(), mpsc::channel());
+        share.spawn_in_steps(async move { done.send(take.await).unwrap() });
+        share.spawn(move || give.send(7).unwrap());
+        tasks.wait().await;
+        assert_eq!(is_done.try_recv(), Ok(Ok(7)));
     }
 
     #[tokio::test]

@@ -23,8 +23,9 @@ use tokio::sync::oneshot;
 
 /// Interval between checks of the hub connections.
 const HUB_CHECK: Duration = Duration::from_millis(250);
-/// How long a shutdown waits for the next leaders to answer, and how often it looks.
-const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for the next leaders to answer: for each group in its turn, and for all.
+const HAND_OVER_MAX: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+/// How often it looks.
 const HAND_OVER_CHECK: Duration = Duration::from_millis(2);
 /// How long it then waits until the other servers have read its output.
 const FLUSH_MAX: Duration = Duration::from_millis(200);
@@ -231,13 +232,12 @@ impl Server {
 
     /// Begins to hand over all Raft groups while the peers are still reachable.
     pub(super) fn resign(&self) {
-        if let Some(jetstream) = self.0.jetstream.load_full() {
-            jetstream
-                .cluster()
-                .iter()
-                .flat_map(|cluster| cluster.node.groups.all())
-                .for_each(|group| group.resign());
-        }
+        let Some(cluster) = self.0.jetstream.load_full().and_then(|it| it.cluster()) else {
+            return;
+        };
+        // The groups take turns, and all accounts need the meta leader.
+        let meta = cluster.node.meta_group().cloned();
+        meta.into_iter().chain(cluster.node.groups.all()).for_each(|group| group.resign());
     }
 
     /// Waits until other servers have taken over after [`Server::resign`], and sends mirrors and
@@ -247,10 +247,14 @@ impl Server {
         let Some(jetstream) = self.0.jetstream.load_full() else { return };
         let Some(cluster) = jetstream.cluster() else { return };
         let (clock, mut groups) = (self.0.env.clock(), cluster.node.groups.all());
-        let end = clock.now().after(HAND_OVER_MAX);
-        while !groups.is_empty() && clock.now() < end {
+        let (end, mut progressed_at) = (clock.now().after(HAND_OVER_MAX.1), clock.now());
+        while !groups.is_empty() && clock.now() < end.min(progressed_at.after(HAND_OVER_MAX.0)) {
             clock.sleep(HAND_OVER_CHECK).await;
+            let before = groups.len();
             groups.retain(|group| group.is_handing_over());
+            if groups.len() < before {
+                progressed_at = clock.now();
+            }
         }
         self.0.endings.blocking(move || jetstream.redirect_sources()).await;
         let routes = self.0.ctx.routes.as_ref().map(|routes| routes.all()).unwrap_or_default();

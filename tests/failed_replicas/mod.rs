@@ -11,6 +11,7 @@ mod hand_overs;
 mod ids;
 mod late_requests;
 mod leaders;
+mod many_groups;
 mod memory;
 mod mqtt;
 mod one_order;

@@ -27,6 +27,7 @@ mod leaf_imports;
 mod leaf_payload;
 mod letters;
 mod lists;
+mod many_groups;
 mod meta_outages;
 mod mqtt;
 mod orders;

@@ -34,6 +34,12 @@ use tokio::sync::watch;
 const COMMIT_THREADS: usize = 8;
 /// The maximum number of Raft groups that save a vote at the same time.
 const ELECTION_THREADS: usize = 32;
+/// The maximum number of groups that transfer their leadership at the same time. More elections would
+/// delay each other's heartbeats.
+const TRANSFERS_MAX: usize = 32;
+/// The maximum number of threads that write snapshots, and that compare replicas.
+const SNAPSHOT_THREADS: usize = 16;
+const COMPARISON_THREADS: usize = 4;
 
 /// This server's identity in responses and advisories.
 #[derive(Clone, Debug, Default)]
@@ -76,6 +82,14 @@ pub struct Context {
     pub(crate) consumer_syncs: ConsumerSyncs,
     /// Threads for the input of Raft groups that may cause a sync.
     pub elections: ThreadShare,
+    /// Places for the leadership transfers of all groups.
+    pub(in crate::jetstream) transfers: ThreadShare,
+    /// Threads for their snapshots.
+    pub(in crate::jetstream) snapshots: ThreadShare,
+    /// Threads for the comparisons of all replicas.
+    pub(in crate::jetstream) comparisons: ThreadShare,
+    /// Held for each step of a scrub and the pause after it, so that all streams share one pace.
+    pub(in crate::jetstream) scrubbing: tokio::sync::Mutex<()>,
     /// Bytes that streams use.
     pub usage: Usage,
     /// What streams in memory really take.
@@ -164,6 +178,10 @@ impl Context {
             tasks: tasks.clone(),
             commits: CommitPool::new(tasks, COMMIT_THREADS),
             elections: ThreadShare::new(tasks, ELECTION_THREADS),
+            transfers: ThreadShare::new(tasks, TRANSFERS_MAX),
+            snapshots: ThreadShare::new(tasks, SNAPSHOT_THREADS),
+            comparisons: ThreadShare::new(tasks, COMPARISON_THREADS),
+            scrubbing: tokio::sync::Mutex::default(),
             usage: Usage::default(),
             memory: Arc::default(),
             short_replicas: ArcSwap::default(),

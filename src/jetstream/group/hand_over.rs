@@ -33,6 +33,8 @@ pub(super) struct Requested {
     preferred: Option<PeerId>,
     callers: Vec<oneshot::Sender<()>>,
     is_by_operator: bool,
+    /// Whether it no longer waits behind the hand-overs of other groups.
+    has_begun: bool,
 }
 
 /// A hand-over in progress.
@@ -58,18 +60,33 @@ impl Group {
             requested.preferred = preferred.or(requested.preferred);
             requested.callers.push(caller);
         } else {
-            let requested =
-                Requested { term, preferred, callers: vec![caller], is_by_operator: false };
+            let requested = Requested {
+                term,
+                preferred,
+                callers: vec![caller],
+                is_by_operator: false,
+                has_begun: false,
+            };
             state.hand_over = Some(Box::new(requested));
-            let (group, since) = (self.name.clone(), self.ctx.hub.env.clock().now());
-            self.ceded_meta_index.store(u64::MAX, Ordering::Relaxed);
-            *self.ceded.lock() = Some(Arc::new(CededTerm { group, term, since }));
             drop(state);
-            let (successors, held) = (self.successors(), OnceLock::new());
-            let hand_over = HandOver { group: self.clone(), term, successors, held };
-            self.ctx.tasks.spawn_blocking_task(hand_over.run());
+            let group = self.clone();
+            self.ctx.transfers.spawn_task(async move { group.begin_hand_over(term).run().await });
         }
         Some(transferred)
+    }
+
+    /// Begins the hand-over of `term`, whose turn has come among those of all groups.
+    fn begin_hand_over(self: Arc<Self>, term: u64) -> HandOver {
+        let (group, since) = (self.name.clone(), self.ctx.hub.env.clock().now());
+        let mut state = self.state.lock();
+        // An election may have ended the term meanwhile.
+        if state.core.term() == term {
+            state.hand_over.iter_mut().for_each(|requested| requested.has_begun = true);
+            self.ceded_meta_index.store(u64::MAX, Ordering::Relaxed);
+            *self.ceded.lock() = Some(Arc::new(CededTerm { group, term, since }));
+        }
+        drop(state);
+        HandOver { successors: self.successors(), group: self, term, held: OnceLock::new() }
     }
 
     /// The same, by a request to the API. A `chosen` successor stays for its term.
@@ -92,7 +109,7 @@ impl Group {
     /// Whether a hand-over ends the current term, so that the owner must not subscribe again.
     pub fn is_draining(&self) -> bool {
         let state = self.state.lock();
-        state.hand_over.as_ref().is_some_and(|requested| requested.term == state.core.term())
+        state.hand_over.as_ref().is_some_and(|it| it.has_begun && it.term == state.core.term())
     }
 
     /// The term that this member is handing over or has just handed over, unless it leads again.

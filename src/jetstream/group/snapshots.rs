@@ -129,7 +129,7 @@ impl Group {
                 log.warn(format_args!("RAFT [{}] Snapshot was not written: {e}", group.name));
             }
         };
-        if waits { write() } else { self.ctx.tasks.spawn_blocking(write) }
+        if waits { write() } else { self.ctx.snapshots.spawn(write) }
     }
 
     /// The snapshot that the log begins with. Blocks.

@@ -168,7 +168,7 @@ impl Replica {
         let round = state.comparison.round;
         drop(state);
         let (replica, stream) = (self.clone(), stream.clone());
-        self.ctx.tasks.spawn_blocking_task(async move {
+        self.ctx.comparisons.spawn_in_steps(async move {
             let outcome = replica.compare(&group, round).await;
             replica.conclude(&stream, &group, round, outcome);
         });

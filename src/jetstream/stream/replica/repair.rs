@@ -23,7 +23,7 @@ use std::time::Duration;
 const MARK: &str = "damaged.idx";
 /// The most messages and bytes that the scrub reads per hold of the stream's lock.
 const SCRUB_STEP: (usize, usize) = (1024, 256 << 10);
-/// Time between two steps of the scrub.
+/// The pause after such a step. A smaller step has a part of it.
 const SCRUB_PAUSE: Duration = Duration::from_millis(5);
 
 /// Marks the stream as damaged if recovery has found holes. A lost tail needs no mark:
@@ -148,32 +148,39 @@ impl Stream {
         }
     }
 
-    /// Reads all messages once, slowly. A store with a sound index opens without reading any, and a
+    /// Reads all messages once, slowly and in turns with other streams. A store with a sound index opens without reading any, and a
     /// follower might never read them before the other replicas are gone.
     pub(super) fn scrub(self: &Arc<Self>) {
         let (ctx, weak, last) = (self.ctx.clone(), Arc::downgrade(self), self.state().last_seq);
         self.ctx.tasks.spawn_abortable(async move {
             let mut next = Some(1);
-            while let Some((seq, stream)) = next.filter(|seq| *seq <= last).zip(weak.upgrade()) {
-                next = ctx.tasks.blocking(move || stream.scrub_from(seq)).await.flatten();
-                ctx.hub.env.clock().sleep(SCRUB_PAUSE).await;
+            while let Some(seq) = next.filter(|seq| *seq <= last) {
+                let _turn = ctx.scrubbing.lock().await;
+                let Some(stream) = weak.upgrade() else { return };
+                let step = ctx.tasks.blocking(move || stream.scrub_from(seq)).await;
+                let (after, share) = step.unwrap_or_default();
+                ctx.hub.env.clock().sleep(SCRUB_PAUSE.mul_f64(share)).await;
+                next = after;
             }
         });
     }
 
-    /// One step of the scrub. Returns where the next one begins.
-    fn scrub_from(self: &Arc<Self>, mut next: u64) -> Option<u64> {
+    /// One step of the scrub. Returns where the next one begins, and its size in whole steps.
+    fn scrub_from(self: &Arc<Self>, mut next: u64) -> (Option<u64>, f64) {
         let (mut state, mut message) = (self.lock(), StoredMessage::default());
-        let (mut messages, mut bytes) = (0, 0);
-        while messages < SCRUB_STEP.0 && bytes < SCRUB_STEP.1 {
+        let (mut messages, mut bytes, mut size) = (0.0, 0.0, 0.0);
+        while size < 1.0 {
             if let Err(error) = state.store.get_mut().load_next(Filter::All, next, &mut message) {
                 self.repair_after(&error);
-                return None;
+                return (None, size);
             }
-            (next, messages, bytes) =
-                (message.seq + 1, messages + 1, bytes + message.payload().len());
+            next = message.seq + 1;
+            messages += 1.0 / SCRUB_STEP.0 as f64;
+            bytes +=
+                (message.headers().len() + message.payload().len()) as f64 / SCRUB_STEP.1 as f64;
+            size = f64::max(messages, bytes);
         }
-        Some(next)
+        (Some(next), size)
     }
 }
 
