@@ -15,6 +15,7 @@ const SLACK: u64 = 4;
 pub fn run() {
     let (first, seconds) = (setting("FUZZ_FIRST").unwrap_or(1), setting("FUZZ_SECONDS"));
     let count = setting("FUZZ_COUNT").unwrap_or(if seconds.is_some() { u64::MAX } else { COUNT });
+    let stride = setting("FUZZ_STRIDE").unwrap_or(1);
     let goes_on = setting("FUZZ_GO_ON").is_some();
     let slack = setting("FUZZ_SLACK").unwrap_or(if seconds.is_some() { 1 } else { SLACK });
     let clock = Clock::os();
@@ -22,7 +23,7 @@ pub fn run() {
     let mut distinct = BTreeMap::<String, Vec<u64>>::new();
     let mut done = 0;
     while done < count && seconds.is_none_or(|seconds| elapsed() < seconds) {
-        let seed = first + done;
+        let seed = first + done * stride;
         done += 1;
         for finding in findings(seed, slack) {
             println!("seed {seed} after {} s: {finding}", elapsed());

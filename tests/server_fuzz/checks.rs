@@ -43,7 +43,7 @@ fn has(bytes: &[u8], text: &str) -> bool {
 }
 
 /// Reports `kind` with the surroundings of `text`, if the bytes have it.
-fn forbid(bytes: &[u8], text: &str, kind: &str) {
+pub fn forbid(bytes: &[u8], text: &str, kind: &str) {
     if let Some(at) = memmem::find(bytes, text.as_bytes()) {
         finding(kind, &bytes[at.saturating_sub(300)..bytes.len().min(at + 100)]);
     }

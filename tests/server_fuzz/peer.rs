@@ -2,10 +2,10 @@
 
 use crate::step::{Letter, Who, mqtt_connect, mqtt_id, websocket_frame, websocket_request};
 use crate::topology::Port;
-use crate::{checks, meter, time};
+use crate::{checks, meter, team, time};
 use nats_server::base::Env;
 use nats_server::base::net::Stream;
-use nats_testkit::nats::{self, Operation};
+use nats_testkit::nats::{self, Message, Operation};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -30,12 +30,14 @@ pub struct Seen {
     pub answer: Option<(Vec<u8>, Vec<u8>)>,
     /// The last bytes that came.
     pub last: Vec<u8>,
+    /// The messages that a connection of the [`team`] has not looked at, by their subscriptions.
+    pub mail: Vec<(u64, Message)>,
     /// What the checks count.
     pub tally: checks::Tally,
 }
 
 pub struct Peer {
-    who: Who,
+    pub who: Who,
     stream: Rc<Stream>,
     pub seen: Rc<RefCell<Seen>>,
 }
@@ -135,11 +137,12 @@ async fn read(who: Who, stream: Rc<Stream>, seen: Rc<RefCell<Seen>>) {
         meter::received(n);
         let (bytes, mut seen) = (&chunk[..n], seen.borrow_mut());
         checks::bytes(who, bytes);
+        team::checks::bytes(who, bytes);
         seen.last = bytes[n.saturating_sub(200)..].to_vec();
         if who.port == Port::Client && who.user != checks::STRANGER {
             input.extend_from_slice(bytes);
             let mut used = 0;
-            while let Some(length) = operation(who, &input[used..], &mut seen) {
+            while let Some(length) = operation(who, &input[used..], &stream, &mut seen) {
                 used += length;
             }
             input.drain(..used);
@@ -149,11 +152,19 @@ async fn read(who: Who, stream: Rc<Stream>, seen: Rc<RefCell<Seen>>) {
 }
 
 /// Takes the first operation of the input and returns its length, if it is complete.
-fn operation(who: Who, input: &[u8], seen: &mut Seen) -> Option<usize> {
+fn operation(who: Who, input: &[u8], stream: &Stream, seen: &mut Seen) -> Option<usize> {
     let (operation, len) = nats::decode(input)?;
     match operation {
         Operation::Message(message) => {
             checks::message(who, &message, &input[..len], &mut seen.tally);
+            if team::cast::has(who.user) {
+                team::checks::message(who, &message, &input[..len]);
+                match team::cast::answer(who, &message) {
+                    // An answer that does not fit is missed by its caller.
+                    Some(answer) => drop(stream.try_write(&answer)),
+                    None => seen.mail.push((message.sid_number(), message.to_message())),
+                }
+            }
             if message.subject.starts_with(INBOX.as_bytes()) {
                 seen.answer = Some((message.subject.to_vec(), message.body.to_vec()));
             }

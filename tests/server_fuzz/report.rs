@@ -37,10 +37,15 @@ pub fn finding(kind: &str, detail: impl AsRef<[u8]>) {
     }
 }
 
+/// Reports the first finding of each kind in each scene.
+pub fn finding_in_scene(kind: &str, detail: impl AsRef<[u8]>) {
+    let scene = REPORT.lock().scene;
+    finding(&format!("{kind} in {scene}"), detail);
+}
+
 /// Reports that the current step took too much, and ends the process.
 pub fn excess(of: &str, detail: &str) -> ! {
-    let scene = REPORT.lock().scene;
-    finding(&format!("{of} in {scene}"), detail);
+    finding_in_scene(of, detail);
     end()
 }
 

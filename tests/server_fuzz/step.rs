@@ -71,6 +71,8 @@ pub enum Action {
     },
     /// Sends the letter to the reply subjects of the last messages that the connection received.
     Answer(Who, Letter),
+    /// Subscribes to the inbox that the last reply subject which the connection received belongs to.
+    Overhear(Who),
     /// Sends chunks to the subject that the last restore of the connection was given.
     Chunks(Who, Vec<Vec<u8>>),
     Close(Who),
@@ -102,6 +104,7 @@ impl fmt::Display for Action {
                 write!(f, "port {port}: {}, then {count} times {}", shown(start), shown(piece))
             }
             Self::Answer(who, letter) => write!(f, "{}: {}", name(who), shown(&letter.to("REPLY"))),
+            Self::Overhear(who) => write!(f, "{} subscribes beside the last REPLY", name(who)),
             Self::Chunks(who, chunks) => write!(f, "{}: {}", name(who), shown(&chunks.concat())),
             Self::Close(who) => write!(f, "{} closes", name(who)),
             Self::Wait(time) => write!(f, "{time:?} pass"),

@@ -106,7 +106,7 @@ fn accounts(seed: u64) -> String {
     )
 }
 
-fn config(n: u16, seed: u64) -> String {
+pub fn config(n: u16, seed: u64) -> String {
     let port = |port: Port| port.of(n);
     let common = format!(
         "port: {}, max_payload: {MAX_PAYLOAD}, max_pending: 8MB, ping_interval: \"1h\", \
@@ -164,15 +164,15 @@ pub struct Node {
     pub log: Captured,
 }
 
-/// Starts server `n` on a machine of its own in the network of `network`.
-pub async fn start(network: &Env, n: u16, seed: u64) -> Node {
+/// Starts a server on a machine of its own in the network of `network`.
+pub async fn start(network: &Env, config: &str) -> Node {
     let env = network.neighbour(Arc::new(MemFs::default()));
     let write = |path: &str, content: &[u8]| {
         let path = Path::new(path);
         env.fs().create_dir_all(path.parent().expect("a folder")).expect("memory takes it");
         env.fs().write(path, content, 0o644).expect("memory takes it");
     };
-    write("/etc/server.conf", config(n, seed).as_bytes());
+    write("/etc/server.conf", config.as_bytes());
     write("/etc/keys.json", format!(r#"{{"keys":[{}]}}"#, ISSUER.public()).as_bytes());
     for (name, rule) in ZONES {
         write(&format!("/usr/share/zoneinfo/{name}"), &zone_file(rule));

@@ -16,9 +16,11 @@ mod mqtt;
 mod mqtt5;
 mod strangers;
 mod sweeps;
+mod team;
 mod text;
 
 use crate::step::{Action, Letter, Who};
+use crate::team::cast;
 use crate::topology::{EDGE, GRANTEE, Port};
 use nats_server::base::Rng;
 
@@ -74,7 +76,8 @@ pub struct Noise {
     steps: Rng,
     rng: Rng,
     server_ids: [String; 2],
-    /// Indexes of [`SCENES`], each as often as its weight.
+    scenes: &'static [(&'static str, usize, Scene)],
+    /// Indexes of the scenes, each as often as its weight.
     deck: Vec<usize>,
     /// Whether this seed asks for traces, which any message can do.
     traces: bool,
@@ -90,18 +93,20 @@ impl Noise {
     pub fn new(seed: u64, server_ids: [String; 2]) -> Self {
         let mut steps = Rng::from_seed(seed);
         let rng = Rng::from_seed(steps.next_u64());
+        let scenes = if crate::team::has_seed(seed) { team::SCENES } else { SCENES };
         let mut noise = Self {
             steps,
             rng,
             server_ids,
-            deck: vec![SCENES.len() - 1],
+            scenes,
+            deck: vec![scenes.len() - 1],
             traces: seed.is_multiple_of(2),
             account: "A",
             actions: Vec::new(),
             sources: 0,
             session: 0,
         };
-        for (index, (_, weight, _)) in SCENES.iter().enumerate() {
+        for (index, (_, weight, _)) in scenes.iter().enumerate() {
             let times = weight * noise.pick(&[0, 0, 1, 3]);
             noise.deck.extend(std::iter::repeat_n(index, times));
         }
@@ -110,16 +115,21 @@ impl Noise {
 
     /// The name and the actions of a step. The first two set up the accounts.
     pub fn step(&mut self, number: usize) -> (&'static str, Vec<Action>) {
+        if number > 2 {
+            return self.any_step();
+        }
         self.rng = Rng::from_seed(self.steps.next_u64());
-        let (name, scene): (_, Scene) = if number <= 2 {
-            self.account = ["A", "B"][number - 1];
-            ("setup", jetstream::setup)
-        } else {
-            self.account = self.pick(&["A", "B"]);
-            let card = self.below(self.deck.len());
-            let (name, _, scene) = SCENES[self.deck[card]];
-            (name, scene)
-        };
+        self.account = ["A", "B"][number - 1];
+        jetstream::setup(self);
+        ("setup", std::mem::take(&mut self.actions))
+    }
+
+    /// The name and the actions of a scene from the deck.
+    pub fn any_step(&mut self) -> (&'static str, Vec<Action>) {
+        self.rng = Rng::from_seed(self.steps.next_u64());
+        self.account = self.pick(&["A", "B"]);
+        let card = self.below(self.deck.len());
+        let (name, _, scene) = self.scenes[self.deck[card]];
         scene(self);
         (name, std::mem::take(&mut self.actions))
     }
@@ -216,6 +226,7 @@ pub fn subscriptions(who: Who) -> Vec<u8> {
     let Who { user, server, .. } = who;
     match (who.port, user) {
         (Port::Mqtt, _) => Vec::new(),
+        _ if cast::has(user) => cast::subscriptions(user),
         (Port::Leaf, _) => b"LS+ x.>\r\nLS+ hidden.>\r\nLS+ *.x\r\n".to_vec(),
         (_, GRANTEE) => b"SUB _INBOX.own.* 1\r\n".to_vec(),
         (_, "allowed") => b"SUB *.x 1\r\n".to_vec(),
