@@ -250,17 +250,26 @@ impl Grants {
         self.rights(stream.as_bytes()).filter_map(Right::filter)
     }
 
-    /// Whether they allow reading the literal `subject`. If its `stream` is not known, only a grant
-    /// counts that has a filter or is for all streams.
-    pub(crate) fn reads(&self, stream: Option<&str>, subject: &[u8]) -> bool {
+    /// The streams in which they allow reading the literal `subject`; `*` stands for all. A grant for all buckets
+    /// counts as that, since its filter has only their subjects.
+    pub(crate) fn streams_to_read<'a>(
+        &'a self,
+        subject: &'a [u8],
+    ) -> impl Iterator<Item = &'a str> {
         long_step::count(self.all.len() / 8);
-        self.all.iter().any(|Grant { streams, right }| {
-            let Some(filter) = right.filter() else { return false };
-            let is_there = match stream {
-                Some(name) => streams.has(name.as_bytes()),
-                None => filter != ">" || *streams == Names::After(""),
-            };
-            is_there && subject::matches(subject, filter.as_bytes())
+        let reads = |filter: &str| subject::matches(subject, filter.as_bytes());
+        let grants = self.all.iter().filter(move |grant| grant.right.filter().is_some_and(reads));
+        grants.map(|grant| match &grant.streams {
+            Names::One(name) => name,
+            Names::After(_) => "*",
+        })
+    }
+
+    /// The patterns of the keys and objects that they allow writing.
+    pub(crate) fn written(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().filter_map(|grant| match &grant.right {
+            Right::Write(filter) => Some(&**filter),
+            _ => None,
         })
     }
 

@@ -231,6 +231,11 @@ impl Checker {
         self.publish.allow.is_some() || self.publish.deny.is_some()
     }
 
+    /// Whether there is any subject that the user may not subscribe to.
+    pub(crate) fn restricts_subscribing(&self) -> bool {
+        self.subscribe.allow.is_some() || self.subscribe.deny.is_some()
+    }
+
     /// Whether the user has a `deny` list.
     #[inline]
     pub(crate) fn has_denials(&self) -> bool {

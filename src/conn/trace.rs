@@ -120,6 +120,16 @@ impl Changed {
             ..*before
         }
     }
+
+    /// A message of another server with the header block `headers`.
+    pub(super) fn of_message(headers: Vec<u8>, message: &Message<'_>) -> Self {
+        Self::new(headers, &routed::publication(0, message).0)
+    }
+
+    pub(super) fn message<'a>(&'a self, before: &Message<'a>) -> Message<'a> {
+        let (header_size, size) = (self.header_size.as_bytes(), self.size.as_bytes());
+        Message { header_size, size, payload: &self.payload, canonical: false, ..*before }
+    }
 }
 
 /// Whether a message from another server may ask for a trace.
@@ -160,10 +170,7 @@ impl<Allows: Fn(&[u8]) -> bool, Log: Fn(&str)> Relayed<'_, Allows, Log> {
             Asked::Plain => batch.relay(by, key, at, message),
             Asked::Untraced(headers) => {
                 let changed = Changed::new(headers, &publication);
-                let Publication { header_size, size, payload, canonical, .. } =
-                    changed.publication(&publication);
-                let message = Message { header_size, size, payload, canonical, ..*message };
-                batch.relay(by, key, at, &message);
+                batch.relay(by, key, at, &changed.message(message));
             }
             Asked::Nothing => {}
             Asked::Denied(dest) => return Some(dest),

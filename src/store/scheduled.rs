@@ -6,8 +6,8 @@ use super::stream::{Filter, StoredMessage, StreamStore};
 use crate::base::Env;
 use crate::base::limits::MAX_CONFIG_SUBJECT;
 use crate::model::Time;
-use crate::wire::headers;
 use crate::wire::subject::is_valid_publish_subject;
+use crate::wire::{author, headers};
 
 /// Bytes that are read and produced at once.
 const PART_BYTES: usize = 1 << 20;
@@ -80,7 +80,8 @@ fn make(
         Some(source) if store.load_last(Filter::Literal(source), &mut found).is_ok() => &found,
         _ => schedule,
     };
-    let mut block = content.headers().to_vec();
+    // The message ends its schedule, and so would a copy in another stream.
+    let mut block = author::inherit(content.headers(), schedule.headers());
     headers::remove_prefix(&mut block, b"Nats-Schedule");
     // These headers could prevent the message from being stored.
     headers::remove_prefix(&mut block, b"Nats-Expected-");

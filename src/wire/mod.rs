@@ -2,6 +2,7 @@
 //! no configuration.
 
 pub(crate) mod ack;
+pub(crate) mod author;
 pub mod connect;
 pub mod headers;
 pub mod info;
@@ -10,7 +11,6 @@ pub mod mqtt;
 pub mod parser;
 pub mod peer;
 pub mod proxy_proto;
-pub(crate) mod rollup;
 pub mod s2;
 pub mod server_info;
 pub mod subject;

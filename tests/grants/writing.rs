@@ -13,16 +13,20 @@ fn a_writer_changes_only_its_keys() {
     for headers in ["", &block("Nats-Rollup: sub")] {
         assert!(writer.request("$KV.B.app.y", headers, "1").json()["seq"].is_u64());
     }
-    for (line, why) in [
-        ("Nats-Rollup: all", "rollup"),
-        ("A: b\r\nNats-Rollup:ALL", "rollup"),
-        ("Nats-Schedule: @every 1s\r\nNats-Schedule-Target: $KV.B.secret", "schedule"),
-        ("Nats-Scheduler: $KV.B.secret\r\nNats-Schedule-Next: purge", "schedule"),
-        ("Nats-Expected-Last-Subject-Sequence-Subject: $KV.B.secret", "expectation"),
+    for line in [
+        "Nats-Rollup: all",
+        "A: b\r\nNats-Rollup:ALL",
+        "Nats-Schedule: @every 1s\r\nNats-Schedule-Target: $KV.B.secret",
+        "Nats-Schedule: @every 1s\r\nNats-Schedule-Target: $KV.B.app.z\r\nNats-Schedule-Source: $KV.B.secret",
+        "Nats-Scheduler: $KV.B.secret\r\nNats-Schedule-Next: purge",
     ] {
-        assert_refused_with(&mut writer, "$KV.B.app.y", &block(line), "", why);
+        assert_eq!(writer.request("$KV.B.app.y", &block(line), "").json()["error"]["code"], 403);
     }
-    for key in ["secret", "app.>", "app.*"] {
+    let own = "Nats-Schedule: @every 1h\r\nNats-Schedule-Target: $KV.B.app.z\r\nNats-Schedule-Source: $KV.B.app.x";
+    assert!(writer.request("$KV.B.app.y", &block(own), "").json()["seq"].is_u64());
+    let expectation = block("Nats-Expected-Last-Subject-Sequence-Subject: $KV.B.secret");
+    assert_refused_with(&mut writer, "$KV.B.app.y", &expectation, "", "expectation");
+    for key in ["secret", "app.>", "*"] {
         assert_refused_with(&mut writer, &format!("$KV.B.{key}"), "", "", "$CAN.kv-write.B.");
     }
     assert_refused_with(&mut server.client("r"), "$KV.B.app.y", "", "", "$CAN.kv-write.B.app.y");
@@ -33,6 +37,19 @@ fn a_writer_changes_only_its_keys() {
     writer.api_ok("STREAM.PURGE.KV_B", &json!({"filter": "$KV.B.app.*"}));
     let info = admin.api_ok("STREAM.INFO.KV_B", &json!({"subjects_filter": ">"}));
     assert_eq!(info["state"]["subjects"], json!({"$KV.B.secret": 1}));
+}
+
+#[test]
+fn a_writer_rolls_up_no_denied_key_even_if_guards_only_warn() {
+    let users = config(&[("w", "$CAN.kv-write.B !$KV.B.secret")]);
+    let (server, mut admin) = start_with(&format!("{users}permission_guards: warn"));
+    let mut writer = server.client("w");
+    for (key, what) in [("*", "sub"), ("app.x", "all")] {
+        let ack =
+            writer.request(&format!("$KV.B.{key}"), &block(&format!("Nats-Rollup: {what}")), "");
+        assert_eq!(ack.json()["error"]["code"], 403, "{key}");
+    }
+    admin.api_ok("STREAM.MSG.GET.KV_B", &json!({"last_by_subj": "$KV.B.secret"}));
 }
 
 #[test]

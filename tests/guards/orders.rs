@@ -1,6 +1,6 @@
 //! An order in a header reaches only the subjects that its author may, wherever it arrives.
 
-use nats_testkit::{Client, JETSTREAM, Server, cluster_of, eventually};
+use nats_testkit::{Client, JETSTREAM, Server, cluster_of, eventually, free_port};
 use serde_json::{Value, json};
 
 const USERS: &str = r#"authorization { users: [{user: a, password: a}
@@ -92,12 +92,14 @@ fn a_republished_rollup_needs_the_permissions_of_its_author() {
     corner.api_ok("STREAM.CREATE.OWN", &config);
     for lines in [
         "Nats-Rollup: all",
-        "Nats-Rollup-Within: +>\r\nNats-Rollup: all",
+        "Nats-Author-May: ? +>\r\nNats-Rollup: all",
         // The copy loses the first half of this line.
         "Nats-Stream: x\nNats-Rollup: all",
     ] {
         assert!(stores(&mut corner, "own.x", lines));
     }
+    // The copy loses the end of this first line.
+    corner.request("own.x", "NATS/1.0\r \nNats-Stream: x\r\nNats-Rollup: all\r\n\r\n", "");
     assert!(stores(&mut corner, "own.plain", "A: b"));
     eventually("the plain message is copied", || has(&mut admin, "ord.app.plain").then_some(()));
     assert!(has(&mut admin, "ord.pay"));
@@ -138,4 +140,165 @@ fn a_server_without_jetstream_passes_no_rollup_of_other_subjects() {
     assert!(has(&mut admin, "ord.pay"));
     assert!(stores(&mut servers[2].client("whole"), "ord.app.x", "Nats-Rollup: all"));
     assert!(!has(&mut admin, "ord.pay"));
+}
+
+fn subjects(admin: &mut Client, stream: &str) -> Vec<String> {
+    let info = admin.api_ok(&format!("STREAM.INFO.{stream}"), &json!({"subjects_filter": ">"}));
+    info["state"]["subjects"].as_object().into_iter().flat_map(|all| all.keys().cloned()).collect()
+}
+
+fn schedule(when: &str, target: &str) -> String {
+    format!("Nats-Schedule: {when}\r\nNats-Schedule-Target: {target}")
+}
+
+#[test]
+fn a_reader_cannot_pass_a_stored_copy_off_as_a_republished_one() {
+    let (server, mut admin) = start();
+    let feed = json!({"name": "FEED", "subjects": ["feed"], "allow_rollup_hdrs": true, "allow_direct": true});
+    let first = json!({"name": "FIRST", "subjects": ["first"], "allow_rollup_hdrs": true,
+        "republish": {"src": "first", "dest": "feed"}});
+    admin.api_ok("STREAM.CREATE.FEED", &feed);
+    admin.api_ok("STREAM.CREATE.FIRST", &first);
+    assert!(stores(&mut admin, "first", "Nats-Rollup: all"));
+    eventually("it is republished", || (subjects(&mut admin, "FEED") == ["feed"]).then_some(()));
+    let mut corner = server.client("corner");
+    let sid = corner.subscribe("ord.app.copy");
+    corner.publish("$JS.API.DIRECT.GET.FEED", "ord.app.copy", "", r#"{"seq":1}"#);
+    corner.next(sid);
+    assert!(stores(&mut corner, "ord.app.later", "A: b"));
+    assert!(has(&mut admin, "ord.pay"));
+}
+
+#[test]
+fn what_a_schedule_sends_ends_no_schedule_of_another_stream() {
+    let (server, mut admin) = start();
+    assert!(stores(&mut admin, "ord.plan", &schedule("@every 1h", "ord.x")));
+    assert!(stores(&mut admin, "ord.app.plan", "A: b"));
+    let config = json!({"name": "OWN", "subjects": ["own.>"], "allow_msg_schedules": true,
+        "subject_transform": {"src": "own.plan.>", "dest": "ord.>"},
+        "republish": {"src": "own.out", "dest": "ord.app.out"}});
+    admin.api_ok("STREAM.CREATE.OWN", &config);
+    assert!(stores(&mut admin, "own.source", "A: b"));
+    let mut corner = server.client("corner");
+    let sid = corner.subscribe("ord.app.out");
+    for source in ["", "\r\nNats-Schedule-Source: own.source"] {
+        let lines = schedule("@at 2020-01-01T00:00:00Z", "own.out") + source;
+        assert!(stores(&mut corner, "own.plan.plan", &lines));
+        assert!(corner.next(sid).headers.contains("Nats-Scheduler: ord.plan"));
+        assert!(stores(&mut corner, "ord.app.later", "A: b"));
+        assert!(has(&mut admin, "ord.plan"), "{source}");
+    }
+}
+
+#[test]
+fn a_sourced_rollup_spares_the_messages_of_other_sources() {
+    let (server, mut admin) = start();
+    admin.api_ok(
+        "STREAM.CREATE.OWN",
+        &json!({"name": "OWN", "subjects": ["own.>"], "allow_rollup_hdrs": true}),
+    );
+    let own = json!({"name": "OWN", "filter_subject": "own.>"});
+    let both = json!([own, {"name": "ORD", "filter_subject": "ord.>"}]);
+    for (name, sources) in [("BOTH", both), ("ONE", json!([own]))] {
+        let config = json!({"name": name, "sources": sources, "allow_rollup_hdrs": true});
+        admin.api_ok(&format!("STREAM.CREATE.{name}"), &config);
+    }
+    let mut holds = |stream: &str, all: &[&str]| {
+        eventually(&format!("{stream} has {all:?}"), || {
+            (subjects(&mut admin, stream) == all).then_some(())
+        });
+    };
+    assert!(stores(&mut server.client("corner"), "own.a", "A: b"));
+    holds("BOTH", &["ord.pay", "own.a"]);
+    holds("ONE", &["own.a"]);
+    assert!(stores(&mut server.client("corner"), "own.b", "Nats-Rollup: all"));
+    holds("BOTH", &["ord.pay", "own.a", "own.b"]);
+    holds("ONE", &["own.b"]);
+    assert!(stores(&mut server.client("whole"), "own.c", "Nats-Rollup: all"));
+    holds("BOTH", &["own.c"]);
+}
+
+#[test]
+fn readers_learn_only_what_an_order_needs() {
+    let (server, mut admin) = start();
+    let sid = admin.subscribe("ord.app.x");
+    admin.flush();
+    let mut seen = |user: &str, lines: &str| {
+        server.client(user).request("ord.app.x", &block(lines), "");
+        admin.next(sid).headers
+    };
+    assert_eq!(seen("corner", "Nats-Rollup: sub"), block("Nats-Rollup: sub"));
+    let lines = schedule("@every 1h", "ord.app.y");
+    let named = format!("Nats-Author-May: +ord.app.x +ord.app.y\r\n{lines}");
+    assert_eq!(seen("corner", &lines), block(&named));
+    // Whoever passes a message on becomes its author.
+    assert_eq!(seen("corner", &named), block(&named));
+    assert_eq!(seen("a", &named), block(&lines));
+}
+
+#[test]
+fn a_leaf_connection_binds_orders_as_its_users_do() {
+    let port = free_port();
+    let hub = Server::start(&format!(
+        "{} leafnodes {{ listen: 127.0.0.1:{port} }}
+        authorization {{ users: [{{user: a, password: a}}, {{user: l, password: l, permissions {{
+            publish: ['own.>', 'ord.app.>', '$JS.hub.API.$KV.B.>', '$JS.hub.API.$KV.C.app.>']
+            subscribe {{ deny: ord.pay }} }} }}] }}",
+        JETSTREAM.replace("jetstream {", "jetstream { domain: hub,")
+    ));
+    let leaf = Server::start(&format!(
+        "leafnodes {{ remotes: [{{url: 'nats://l:l@127.0.0.1:{port}'}}] }}
+        authorization {{ users: [{{user: a, password: a}},
+            {{user: key, password: key, permissions {{ publish: '$JS.hub.API.$KV.B.key' }} }}] }}"
+    ));
+    let (mut admin, mut far) = (hub.client("a"), leaf.client("a"));
+    fill(&mut admin);
+    let config = json!({"name": "OWN", "subjects": ["own.>"], "allow_rollup_hdrs": true,
+        "republish": {"src": "own.>", "dest": "ord.app.>"}});
+    admin.api_ok("STREAM.CREATE.OWN", &config);
+    assert!(stores(&mut far, "own.x", "Nats-Author-May: +>\r\nNats-Rollup: all"));
+    let copy = schedule("@every 1h", "ord.app.y") + "\r\nNats-Schedule-Source: ord.pay";
+    assert!(!stores(&mut far, "ord.app.x", &copy));
+    assert!(!stores(&mut far, "ord.app.x", &schedule("@every 1h", "ord.pay")));
+    assert!(stores(&mut far, "ord.app.x", &schedule("@every 1h", "ord.app.y")));
+    assert!(has(&mut admin, "ord.pay"));
+
+    for bucket in ["B", "C"] {
+        let config = json!({"name": format!("KV_{bucket}"), "subjects": [format!("$KV.{bucket}.>")], "allow_rollup_hdrs": true});
+        admin.api_ok(&format!("STREAM.CREATE.KV_{bucket}"), &config);
+    }
+    assert!(stores(&mut far, "$JS.hub.API.$KV.B.key", "Nats-Rollup: all"));
+    assert!(!stores(&mut far, "$JS.hub.API.$KV.C.app.key", "Nats-Rollup: all"));
+    assert!(!stores(&mut leaf.client("key"), "$JS.hub.API.$KV.B.key", "Nats-Rollup: all"));
+}
+
+#[test]
+fn an_import_keeps_the_permissions_unless_it_renames_subjects() {
+    let server = Server::start(&format!(
+        "{JETSTREAM} accounts {{
+            A {{ jetstream: on, users: [{{user: a, password: a}}], exports: [{{service: 'ord.>'}}] }}
+            B {{ users: [{{user: b, password: b, permissions {{ publish: ['ord.app.>', 'far.>'] }} }}]
+                imports: [{{service: {{account: A, subject: 'ord.>'}}}}
+                    {{service: {{account: A, subject: 'ord.far.>'}}, to: 'far.>'}}] }} }}"
+    ));
+    let (mut admin, mut user) = (server.client("a"), server.client("b"));
+    fill(&mut admin);
+    assert!(!stores(&mut user, "ord.app.x", "Nats-Rollup: all"));
+    assert!(!stores(&mut user, "ord.app.x", &schedule("@every 1h", "ord.pay")));
+    assert!(stores(&mut user, "ord.app.x", &schedule("@every 1h", "ord.app.y")));
+    assert!(stores(&mut user, "far.x", &schedule("@every 1h", "ord.far.y")));
+}
+
+#[test]
+fn a_writer_cannot_break_a_counter_at_which_a_source_would_stop() {
+    let (_server, mut admin) = start();
+    admin.api_ok(
+        "STREAM.CREATE.N",
+        &json!({"name": "N", "subjects": ["n.*"], "allow_msg_counter": true}),
+    );
+    for sources in ["x", "{\r}"] {
+        let lines = format!("Nats-Incr: 1\r\nNats-Counter-Sources: {sources}");
+        assert!(admin.request("n.a", &block(&lines), "").json()["error"].is_object(), "{sources}");
+    }
+    assert_eq!(admin.request("n.a", &block("Nats-Incr: 1"), "").json()["val"], "1");
 }

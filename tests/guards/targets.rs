@@ -120,7 +120,9 @@ fn a_schedule_neither_writes_nor_shows_a_denied_subject() {
         let subjects = format!("Nats-Schedule-Target: {target}\r\nNats-Schedule-Source: {source}");
         format!("NATS/1.0\r\nNats-Schedule: @every 1h\r\n{subjects}\r\n\r\n")
     };
-    assert_denied(&mut client, "s.plan", &block("s.secret", "s.a"), "", "s.secret");
-    assert_denied(&mut client, "s.plan", &block("s.b", "s.hidden"), "", "s.b");
+    for (target, source) in [("s.secret", "s.a"), ("s.b", "s.hidden")] {
+        let ack = client.request("s.plan", &block(target, source), "").json();
+        assert_eq!(ack["error"]["code"], 403, "{target} {source}");
+    }
     assert_eq!(client.request("s.plan", &block("s.b", "s.a"), "").json()["seq"], 1);
 }

@@ -127,6 +127,7 @@ impl Hop {
         let passed = &self.provenance.relayed;
         self.has_responder =
             !self.to.is_empty() && reaches(&self.exporter, &self.to, passed, Importers::Nobody);
+        self.info.renames = self.to != subject;
         self.info.via = self.import.is_two_way.then(|| self.to.clone());
     }
 

@@ -12,6 +12,7 @@ use crate::base::limits::REQUEST_INFO_MAX;
 use crate::base::sorted::SortedMap;
 use crate::base::{json, long_step};
 use crate::model::ClientInfo;
+use crate::wire::author;
 use crate::wire::headers::{self, REQUEST_INFO};
 use std::borrow::Cow;
 
@@ -71,6 +72,8 @@ pub(super) struct RequestInfo {
     alone: Vec<u8>,
     /// The subject in the exporting account, for a two-way import.
     pub via: Option<Vec<u8>>,
+    /// The import changes the subject, so the permissions of an order's author name none of the exporter's.
+    pub renames: bool,
 }
 
 impl RequestInfo {
@@ -88,7 +91,7 @@ impl RequestInfo {
         }
         let mut alone = Vec::with_capacity(json.len() + 2 * REQUEST_INFO.len());
         headers::append(&mut alone, REQUEST_INFO, &json);
-        Self { json, alone, via: None }
+        Self { json, alone, via: None, renames: false }
     }
 
     /// The headers of a request, with this one among them. `None` if they are malformed.
@@ -113,8 +116,11 @@ impl RequestInfo {
         let via = self.via.as_ref().and_then(|via| with_field(info, VIA, via));
         let info = via.as_deref().unwrap_or(info);
         let with_info = |block: &[u8]| headers::with_only(block, REQUEST_INFO, info);
-        let mended = || with_info(&headers::without_empty_lines(arrival.headers)?);
-        with_info(arrival.headers).or_else(mended).map(Cow::Owned)
+        let is_foreign = self.renames && author::is_named(arrival.headers);
+        let bare = is_foreign.then(|| author::without(arrival.headers));
+        let block = bare.as_deref().unwrap_or(arrival.headers);
+        let mended = || with_info(&headers::without_empty_lines(block)?);
+        with_info(block).or_else(mended).map(Cow::Owned)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Messages whose headers ask the server for more than their delivery: for a trace, or for a way to
-//! MQTT clients.
+//! Messages whose headers ask the server for more than their delivery: for a trace, for a way to
+//! MQTT clients, or for a stream's work on other subjects.
 
 use super::granted::Turn;
 use super::ops::Next;
@@ -7,24 +7,34 @@ use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::broker::batch::Publisher;
 use crate::broker::{Batch, Matched, Post, Publication};
+use crate::conn::guards::may_be_order;
 use crate::conn::guards::{Reply, Rule, destinations, without_reply};
 use crate::conn::trace::{Asked, Changed};
-use crate::wire::headers;
 use crate::wire::mqtt::topic::is_reserved;
 use crate::wire::mqtt::wishes::{self, Wishes};
 use crate::wire::parser::parse_size;
 use crate::wire::subject::split_return_path;
+use crate::wire::{author, headers};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 /// A cheap pre-check for [`Caller::publish_asking`], run on every message with headers.
-pub(super) fn may_ask(block: &[u8]) -> bool {
-    headers::may_ask_for_trace_or(block, |line| line.starts_with(wishes::PREFIX))
+pub(super) fn may_ask(block: &[u8], has_permissions: bool) -> bool {
+    headers::may_ask_for_trace_or(block, |line| {
+        line.starts_with(wishes::PREFIX)
+            || line.starts_with(author::AUTHOR_MAY)
+            || has_permissions && may_be_order(line)
+    })
 }
 
 /// The header block and the body of a message.
 pub(super) fn parts<'a>(p: &Publication<'a>) -> (&'a [u8], &'a [u8]) {
     p.payload.split_at(parse_size(p.header_size).unwrap_or(0).min(p.payload.len()))
+}
+
+/// The size of a message without the permissions that the server has added.
+pub(super) fn sent_size(p: &Publication<'_>) -> usize {
+    author::without(parts(p).0).len() + parts(p).1.len()
 }
 
 impl Caller {
@@ -39,6 +49,15 @@ impl Caller {
         Asked::read(by, p, allows, |problem| self.client.log_error(problem))
     }
 
+    /// Other headers for a message, if they must name its author's permissions, or name those of another.
+    /// A client that passes a message on becomes its author.
+    fn as_author(&self, p: &Publication<'_>) -> Option<Vec<u8>> {
+        let bare = author::is_named(parts(p).0).then(|| author::without(parts(p).0));
+        let block = bare.as_deref().unwrap_or(parts(p).0);
+        let user = self.permissions.as_deref();
+        user.and_then(|user| self.guarded().with_author(user, p.subject, block)).or(bare)
+    }
+
     /// Publishes a message that may ask for more, as one does for which [`may_ask`] holds.
     #[cold]
     pub(super) fn publish_asking(
@@ -49,6 +68,8 @@ impl Caller {
         data: &[u8],
         p: &Publication<'_>,
     ) -> Next {
+        let authored = self.as_author(p).map(|headers| Changed::new(headers, p));
+        let p = &authored.as_ref().map_or(*p, |changed| changed.publication(p));
         let (untraced, trace) = match self.asked(by, p) {
             Asked::Plain => (None, None),
             Asked::Untraced(headers) => (Some(Changed::new(headers, p)), None),

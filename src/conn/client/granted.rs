@@ -119,7 +119,7 @@ impl Caller {
     ) -> Next {
         let to = result.delivered_as(p.subject);
         let Some(holder) = self.holder_for(p, &result) else {
-            self.client.refund(p.subject, p.payload.len());
+            self.client.refund(p.subject, super::asking::sent_size(p));
             self.publish_denied(turn.batch, to);
             return Next::Operation;
         };
@@ -141,7 +141,7 @@ impl Caller {
                 self.send_on(state, turn, &Request { body: new.body, ..Request::of(to, p) });
             }
             Err(refused) => {
-                self.client.refund(p.subject, p.payload.len());
+                self.client.refund(p.subject, super::asking::sent_size(p));
                 self.refuse_granted(turn.batch, &refused, to, p.reply);
             }
         }

@@ -11,7 +11,6 @@ use crate::broker::no_responders;
 use crate::broker::sub::listed_queue;
 use crate::broker::{Batch, CloseReason, Matched, Post, Publication, Subscription};
 use crate::conn::guards::{Guarded, Refusal, Reply, Rule, Sent, is_reserved, without_reply};
-use crate::conn::trace::Changed;
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::subject;
 use std::ops::ControlFlow;
@@ -60,22 +59,8 @@ impl Caller {
             self.error(batch, "Invalid Publish Subject");
         }
         let by = self.publisher(now);
-        if let Some(block) = p.header_len.map(|len| &p.payload[..len]) {
-            if let Some(user) = &self.permissions
-                && let Some(bounded) = self.guarded().bounded_rollup(user, p.subject, block)
-            {
-                let changed = Changed::new(bounded, &publication);
-                return self.publish_asking(
-                    state,
-                    batch,
-                    &by,
-                    data,
-                    &changed.publication(&publication),
-                );
-            }
-            if may_ask(block) {
-                return self.publish_asking(state, batch, &by, data, &publication);
-            }
+        if p.header_len.is_some_and(|len| may_ask(&p.payload[..len], self.permissions.is_some())) {
+            return self.publish_asking(state, batch, &by, data, &publication);
         }
         self.publish_plain(state, batch, &by, data, &publication)
     }

@@ -237,8 +237,7 @@ impl<'a> Holder<'a> {
     /// # Errors
     /// If no grant allows it.
     pub fn put(self, to: &[u8], block: &[u8]) -> Result<(), Refused> {
-        // A rollup would take a wildcard for a filter.
-        if !self.grants.puts(to) || subject::has_wildcard(to) {
+        if !self.grants.puts(to) {
             let to = String::from_utf8_lossy(to);
             return Err(match to.strip_prefix("$KV.") {
                 Some(key) => Refused::needs(&["kv-write", key]),
@@ -253,11 +252,7 @@ impl<'a> Holder<'a> {
                 head.eq_ignore_ascii_case(name.as_bytes()).then(|| rest.trim_ascii())
             };
             let is_elsewhere = |other: &[u8]| !self.grants.puts(other);
-            let what = if after("Nats-Rollup:").is_some_and(|what| what != b"sub") {
-                "a rollup of more than its own subject"
-            } else if after("Nats-Schedule").is_some() {
-                "a schedule"
-            } else if after("Nats-Stream-Source:").is_some() {
+            let what = if after("Nats-Stream-Source:").is_some() {
                 "the position of a source"
             } else if after("Nats-Expected-Last-Subject-Sequence-Subject:")
                 .is_some_and(is_elsewhere)

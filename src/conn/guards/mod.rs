@@ -8,6 +8,7 @@ mod orders;
 mod replies;
 mod targets;
 
+pub(super) use orders::may_be_order;
 pub(super) use replies::{Reply, destinations, is_reserved, without_reply};
 pub(super) use targets::{Sent, republished};
 
@@ -39,10 +40,6 @@ pub(crate) enum Rule {
     Reply,
     /// Deliver or republish to a subject that the user is denied.
     Target,
-    /// Remove the messages of subjects that the user may not publish to.
-    Rollup,
-    /// Write or read another subject by a schedule.
-    Schedule,
     /// Acknowledge a delivery that a leaf node has not got.
     Ack,
 }
@@ -67,16 +64,6 @@ impl std::fmt::Display for Refusal {
                 "targets",
                 "the user is denied publishing to",
                 "so JetStream does not do that for it: let a user who may publish there make the request",
-            ),
-            Rule::Rollup => (
-                "rollups",
-                "the user may not publish to all of",
-                "so it may not roll that up: use Nats-Rollup: sub on a subject without wildcards",
-            ),
-            Rule::Schedule => (
-                "schedules",
-                "the user may not schedule this for",
-                "since it must be allowed to publish there, and to read any source",
             ),
             Rule::Ack => (
                 "acks",

@@ -1,153 +1,189 @@
-//! The guards for orders in headers, by which a message writes, reads or removes other subjects than its own.
+//! Gives a rollup or a schedule the permissions of its author to take along (`wire::author`).
 //!
-//! Most orders name their subjects, so the user's server checks them, whichever stream obeys. Only
-//! `Nats-Rollup: all` depends on the stream. It takes the user's permissions along (`wire::rollup`).
+//! The author's server need not know the stream that obeys, so it refuses nothing. Readers see the header, so
+//! it says no more than the order needs: only a rollup of all, which names no subjects, gets the user's lists.
 
+use super::Guarded;
 use super::replies::destinations;
-use super::{Guarded, Rule};
-use crate::auth::grants::is_grant;
+use crate::auth::grants::{Grants, is_grant};
 use crate::auth::permissions::Checker;
 use crate::base::long_step;
+use crate::broker::links::JETSTREAM_LOCAL;
 use crate::model::api::ApiRequest;
-use crate::wire::{rollup, subject};
+use crate::wire::author::{self, Writer};
+use crate::wire::{headers, subject};
+use std::borrow::Cow;
 
-/// The names of the headers that begin with `Nats-`, without that, and the first word of each value. A
-/// bare CR or LF ends a line too, since an import or a copy may cut a line there.
-fn orders(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    long_step::count(block.len() / 256);
-    memchr::memchr2_iter(b'\r', b'\n', block).filter_map(|end| {
-        let rest = block[end + 1..].strip_prefix(b"Nats-")?;
-        let line = &rest[..memchr::memchr2(b'\r', b'\n', rest).unwrap_or(rest.len())];
-        let (name, value) = line.split_at(memchr::memchr(b':', line)?);
-        Some((name, value[1..].split(u8::is_ascii_whitespace).find(|word| !word.is_empty())?))
-    })
+/// A cheap pre-check for [`Guarded::with_author`], given the rest of a block from a line's start on.
+#[inline]
+pub(crate) fn may_be_order(line: &[u8]) -> bool {
+    line.starts_with(b"Nats-Rollup:") || line.starts_with(b"Nats-Schedule")
 }
 
-fn is_rollup_of_all((name, value): (&[u8], &[u8])) -> bool {
-    name == b"Rollup" && value.eq_ignore_ascii_case(b"all")
+/// The kinds of orders in a header block. A bare LF ends a line too, since a copy may cut a line there.
+#[derive(Default)]
+struct Orders {
+    rolls_up_own: bool,
+    rolls_up_more: bool,
+    /// It makes or ends a schedule.
+    schedules: bool,
+    has_source: bool,
 }
 
-impl Guarded<'_> {
-    /// The rule that the header `block` of a message to the mapped subject `to` breaks, and by which subject.
-    pub(super) fn forbidden_order(
-        &self,
-        user: &Checker,
-        to: &[u8],
-        block: &[u8],
-    ) -> Option<(Rule, Vec<u8>)> {
-        let (mut is_all, mut is_own, mut targets, mut sources) =
-            (false, false, Vec::new(), Vec::new());
-        for order in orders(block) {
-            match order {
-                _ if is_rollup_of_all(order) => is_all = true,
-                // A schedule replaces the messages of its subject.
-                (b"Rollup" | b"Schedule", _) => is_own = true,
-                (b"Schedule-Target", target) => targets.push(target),
-                (b"Schedule-Source", source) => sources.push(source),
-                // It ends that schedule. But workers also pass on what a schedule has sent, with this header.
-                (b"Scheduler", schedule)
-                    if self.account.assets().is_none() || self.is_stored(to) =>
-                {
-                    targets.push(schedule);
-                }
+impl Orders {
+    fn read(block: &[u8]) -> Self {
+        long_step::count(block.len() / 256);
+        let mut orders = Self::default();
+        for line in block.split(|byte| *byte == b'\n').filter(|line| may_be_order(line)) {
+            let Some(colon) = memchr::memchr(b':', line) else { continue };
+            let is_sub = line[colon + 1..].trim_ascii().eq_ignore_ascii_case(b"sub");
+            match &line[b"Nats-".len()..colon] {
+                b"Rollup" if is_sub => orders.rolls_up_own = true,
+                b"Rollup" => orders.rolls_up_more = true,
+                b"Schedule" | b"Scheduler" => orders.schedules = true,
+                b"Schedule-Source" => orders.has_source = true,
                 _ => {}
             }
         }
-        if is_all && let Some(subjects) = self.closed_part(user, to) {
-            return Some((Rule::Rollup, subjects));
+        orders
+    }
+}
+
+/// A user's lists for publishing, with its subjects as a stream names them.
+struct Lists<'a> {
+    allowed: Vec<Cow<'a, [u8]>>,
+    denied: Vec<Cow<'a, [u8]>>,
+}
+
+impl<'a> Lists<'a> {
+    fn of(user: &'a Checker) -> Self {
+        let denied = user.listed().publish.iter().flat_map(|side| &side.deny);
+        let keys = user.grants().into_iter().flat_map(Grants::written);
+        Self {
+            allowed: allowed(user).chain(keys).map(|it| it.as_bytes().into()).collect(),
+            denied: denied.map(|it| it.trim().as_bytes().into()).collect(),
         }
-        let is_leaf = self.endpoint.kind.is_server();
-        // A leaf node also delivers stored orders to consumers and mirrors, on no stream's subject.
-        if !is_own && targets.is_empty() || is_leaf && !self.is_stored(to) {
-            return None;
-        }
-        // A rollup takes a wildcard for a filter.
-        if is_own && subject::has_wildcard(to) && user.denies_some_of(to) {
-            return Some((Rule::Rollup, to.to_vec()));
-        }
-        let target = targets.first()?;
-        // An `allow` list does not name the subjects of another account.
-        let is_listed = !self.leaves_account(to);
-        let is_closed = |target: &&&[u8]| {
-            user.denies_publish(target)
-                || user.denies_publish_as_copy(target)
-                || is_listed && !user.can_publish(target)
+    }
+
+    /// The lists for the buckets of another domain, whose subjects the user names after `prefix`.
+    fn behind(self, prefix: &[u8]) -> Self {
+        let inner = |entry: &Cow<'_, [u8]>| {
+            ["$KV.>", "$OBJ.>"].map(|buckets| {
+                let both = subject::intersection(entry, &[prefix, buckets.as_bytes()].concat())?;
+                Some(Cow::Owned(both.strip_prefix(prefix)?.to_vec()))
+            })
         };
-        let is_secret = |source: &&[u8]| {
-            let is_hidden = |subject: &[u8]| user.denies_delivery(subject, None);
-            let may_see = |target: &&[u8]| {
-                !is_hidden(target) && (user.grants().is_some() || user.can_receive(target))
-            };
-            if is_hidden(source) || is_listed && !self.may_read(user, source) {
-                // A writer may copy among its subjects, unless that shows it anything.
-                !user.can_publish(source) || targets.len() > 1 || may_see(target)
-            } else {
-                false
-            }
-        };
-        let shows_secret = || (!is_leaf && sources.iter().any(is_secret)).then_some(target);
-        targets.iter().find(is_closed).or_else(shows_secret).map(|it| (Rule::Schedule, it.to_vec()))
-    }
-
-    /// Whether a subscription, a grant or a get gives the user the messages of the literal `subject`.
-    fn may_read(&self, user: &Checker, subject: &[u8]) -> bool {
-        let stream = self.account.assets().and_then(|assets| assets.stream_at(subject));
-        let name = stream.as_ref().map(|stream| stream.name.as_str());
-        let gets =
-            |get| user.can_publish(format!("$JS.API.{get}.{}", name.unwrap_or("*")).as_bytes());
-        user.can_receive(subject)
-            || user.grants().is_some_and(|grants| grants.reads(name, subject))
-            || [ApiRequest::MessageGet.words(), ApiRequest::DirectGet.words()].into_iter().any(gets)
-    }
-
-    /// Whether only an import takes messages to `to`. What they may do is then for the accounts to agree on.
-    fn leaves_account(&self, to: &[u8]) -> bool {
-        self.account.imports_service(to)
-            && self.account.assets().and_then(|it| it.stream_at(to)).is_none()
-    }
-
-    /// Subjects that a rollup of all would empty, and that the user may not all publish to, as far as this
-    /// server knows them. A leader of upstream's has only this check.
-    fn closed_part(&self, user: &Checker, to: &[u8]) -> Option<Vec<u8>> {
-        let is_closed = |pattern: &Vec<u8>| !user.can_publish_all(pattern);
-        match self.account.assets().and_then(|assets| assets.stream_at(to)) {
-            Some(stream) => stream.subjects.iter().map(|it| it.as_bytes().to_vec()).find(is_closed),
-            // The subjects of a bucket in another domain, or of one that this server does not know.
-            None => {
-                let tokens: Vec<_> = subject::tokens(to).take(5).collect();
-                let end = match tokens[..] {
-                    [b"$KV" | b"$O", ..] => 2,
-                    [b"$JS", _, b"API", b"$KV" | b"$OBJ", _] => 5,
-                    _ => return None,
-                };
-                Some([&tokens.get(..end)?.join(&b'.'), &b".>"[..]].concat()).filter(is_closed)
-            }
+        // A denial of all buckets is meant only for the messages that name no domain.
+        let is_meant =
+            |it: &&Cow<'_, [u8]>| JETSTREAM_LOCAL.iter().all(|all| all.as_bytes() != &***it);
+        let denied = self.denied.iter().flat_map(inner).flatten();
+        Self {
+            allowed: self.allowed.iter().flat_map(inner).flatten().collect(),
+            denied: denied.chain(self.denied.iter().filter(is_meant).cloned()).collect(),
         }
     }
 
-    /// The header `block` of a client's message with the user's permissions, if it needs them.
-    pub(crate) fn bounded_rollup(
+    fn cover(&self, pattern: &[u8]) -> bool {
+        let Self { allowed, denied } = self;
+        author::covers(allowed.iter().map(|it| &**it), denied.iter().map(|it| &**it), pattern)
+    }
+}
+
+/// The ordinary entries that allow the user to publish.
+fn allowed(user: &Checker) -> impl Iterator<Item = &str> {
+    let listed = user.listed().publish.as_ref().and_then(|side| side.allow.as_ref());
+    let everything = (listed.is_none() && user.responses().is_none()).then_some(">");
+    listed.into_iter().flatten().filter(|it| !is_grant(it)).map(|it| it.trim()).chain(everything)
+}
+
+/// The prefix with which `to` names a bucket of a domain.
+fn domain_prefix(to: &[u8]) -> Option<&[u8]> {
+    let mut tokens = subject::tokens(to.strip_prefix(b"$JS.")?);
+    let rest = tokens.nth(1).filter(|token| *token == b"API").and(tokens.rest())?;
+    (rest.starts_with(b"$KV.") || rest.starts_with(b"$OBJ.")).then(|| &to[..to.len() - rest.len()])
+}
+
+/// The streams in which a subscription, a grant or a get gives the user the messages of `source`. `*` stands
+/// for all. `written` has the subjects to which the order may copy them.
+fn streams_to_read(user: &Checker, source: &[u8], written: &[&[u8]]) -> Vec<Vec<u8>> {
+    let is_hidden = user.hides_some_of(source);
+    // A writer may copy among its subjects, unless that shows it anything.
+    let may_see = |to: &&[u8]| {
+        !user.denies_delivery(to, None) && (user.grants().is_some() || user.can_receive(to))
+    };
+    if !is_hidden && user.can_receive(source)
+        || user.can_publish(source) && !written.iter().any(may_see)
+    {
+        return vec![b"*".to_vec()];
+    } else if is_hidden {
+        return Vec::new();
+    }
+    let granted = user.grants().into_iter().flat_map(|grants| grants.streams_to_read(source));
+    let mut streams: Vec<_> = granted.map(|name| name.as_bytes().to_vec()).collect();
+    let last = [b".", source].concat();
+    let (get, direct) = (ApiRequest::MessageGet, ApiRequest::DirectGet);
+    for (request, end) in [(get, &b""[..]), (direct, b""), (direct, &last)] {
+        let start = format!("$JS.API.{}.", request.words()).into_bytes();
+        let any = [&start[..], b"*", end].concat();
+        let gets = allowed(user).filter_map(|it| subject::intersection(it.as_bytes(), &any));
+        let name = |get: Vec<u8>| Some(get.strip_prefix(&*start)?.strip_suffix(end)?.to_vec());
+        streams.extend(gets.filter(|get| user.can_publish_all(get)).filter_map(name));
+    }
+    streams
+}
+
+impl Guarded<'_> {
+    /// The header `block` of a message to `published` with the permissions of `user`, if the message may reach
+    /// beyond its own literal subject.
+    pub(crate) fn with_author(
         &self,
         user: &Checker,
         published: &[u8],
         block: &[u8],
     ) -> Option<Vec<u8>> {
-        if !user.restricts_publishing() || !orders(block).any(is_rollup_of_all) {
+        let orders = Orders::read(block);
+        let is_restricted =
+            user.restricts_publishing() || orders.has_source && user.restricts_subscribing();
+        if !is_restricted || !(orders.rolls_up_own || orders.rolls_up_more || orders.schedules) {
             return None;
         }
-        let all = destinations(self.account, published).unwrap_or_else(|| vec![published.into()]);
-        // The user's lists name a bucket with its domain in front, which `closed_part` knows.
-        if all.iter().all(|to| to.starts_with(b"$JS.") || self.leaves_account(to))
-            || self.ctx.settings.load().options.guards_only_warn
+        let mapped = destinations(self.account, published);
+        let mapped = mapped.unwrap_or_else(|| vec![published.to_vec()]);
+        if !orders.rolls_up_more
+            && !orders.schedules
+            && mapped.iter().all(|to| subject::is_literal(to))
         {
             return None;
         }
-        let side = user.listed().publish.as_ref();
-        let allow = side.and_then(|side| side.allow.as_deref());
-        let listed =
-            allow.into_iter().flatten().filter(|it| !is_grant(it) && !it.starts_with("$JS.API."));
-        let everything = (allow.is_none() && user.responses().is_none()).then_some(">");
-        let denied = side.into_iter().flat_map(|side| &side.deny).map(|it| it.trim());
-        rollup::bounded(block, listed.map(|it| it.trim()).chain(everything), denied)
+        // The lists of a leaf connection name subjects before mappings, and those of a client after them.
+        let listed = match &mapped[..] {
+            [to] if !self.endpoint.kind.is_server() => to,
+            _ => published,
+        };
+        let prefix = domain_prefix(listed);
+        let lists = prefix.into_iter().fold(Lists::of(user), Lists::behind);
+        let only_warns =
+            self.ctx.settings.load().options.guards_only_warn && user.grants().is_none();
+        let mut writer =
+            Writer::new(only_warns, if orders.rolls_up_more { &lists.denied } else { &[] });
+
+        let named =
+            |key| headers::value(block, key).filter(|it| subject::is_valid_publish_subject(it));
+        let own = mapped.iter().map(|to| prefix.and_then(|it| to.strip_prefix(it)).unwrap_or(to));
+        let others = [&b"Nats-Schedule-Target"[..], b"Nats-Scheduler"].map(named);
+        let mut written: Vec<_> = own.chain(others.into_iter().flatten()).collect();
+        written.retain(|to| lists.cover(to) && !user.denies_publish_as_copy(to));
+        written.iter().for_each(|to| writer.allow(to));
+        if let Some(source) = named(b"Nats-Schedule-Source").filter(|_| !orders.rolls_up_more) {
+            for stream in streams_to_read(user, source, &written) {
+                writer.allow_reading(&stream, source);
+            }
+        }
+        if orders.rolls_up_more {
+            // No stream that obeys rollups has these subjects, and the names of inboxes may be secret.
+            let is_private = |it: &[u8]| it.starts_with(b"_INBOX") || it.starts_with(b"$JS.API.");
+            lists.allowed.iter().filter(|it| !is_private(it)).for_each(|it| writer.allow(it));
+        }
+        Some(writer.add_to(block))
     }
 }

@@ -1,5 +1,4 @@
 //! The guards for what a message tells JetStream to do: publish where its user is denied that.
-//! `orders.rs` has those for headers.
 //!
 //! `allow` lists do not count for targets: they seldom name the subjects that consumers deliver to.
 
@@ -43,18 +42,13 @@ impl Guarded<'_> {
     /// Why the user may not have JetStream do what the message says.
     #[inline(always)]
     pub(crate) fn check_orders(&self, user: &Checker, sent: &Sent<'_>) -> Option<Refusal> {
-        (!sent.header_size.is_empty() || user.has_denials())
-            .then(|| self.read_orders(user, sent))?
+        user.has_denials().then(|| self.read_orders(user, sent))?
     }
 
     #[inline(never)]
     fn read_orders(&self, user: &Checker, sent: &Sent<'_>) -> Option<Refusal> {
         let header_len = parse_size(sent.header_size).unwrap_or(0);
-        let (block, body) = sent.payload.split_at_checked(header_len)?;
-        if let Some((rule, subject)) = self.forbidden_order(user, sent.to, block) {
-            return self.enforce(rule, &subject);
-        }
-        let target = user.has_denials().then(|| self.denied_target(user, sent, body))??;
+        let target = self.denied_target(user, sent, sent.payload.get(header_len..)?)?;
         self.enforce(Rule::Target, &target)
     }
 

@@ -160,7 +160,7 @@ fn check_orders(
     message: &Message<'_>,
 ) -> Option<Refusal> {
     let Message { header_size, payload, .. } = *message;
-    if header_size.is_empty() && !user.has_denials() {
+    if !user.has_denials() {
         return None;
     }
     let check = |to: &[u8]| {

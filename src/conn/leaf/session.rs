@@ -12,6 +12,8 @@ use crate::conn::client::LeafLogin;
 use crate::conn::guards::{Refusal, Rule};
 use crate::conn::peer::pulse::Pulsing;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
+use crate::conn::trace::Changed;
+use crate::wire::parser::parse_size;
 use crate::wire::peer::{Message, Names, Op};
 use crate::wire::subject::{has_wildcard, is_internal, is_valid_subject};
 use std::sync::Arc;
@@ -26,6 +28,8 @@ struct Session<'a> {
     user_limits: UserLimits,
     max_subs: Option<usize>,
     inbound: Option<Arc<Checker>>,
+    /// The permissions that bind the peer's rollups and schedules.
+    author: Option<Arc<Checker>>,
 }
 
 fn lowest(limits: [Option<usize>; 3]) -> Option<usize> {
@@ -55,8 +59,14 @@ impl Leaf {
                 self.pulse().throttle = throttle;
             }
             let account = self.account();
-            let mut session =
-                Session { leaf: self, account, user_limits, max_subs: None, inbound: None };
+            let mut session = Session {
+                leaf: self,
+                account,
+                user_limits,
+                max_subs: None,
+                inbound: None,
+                author: None,
+            };
             let (clock, next) = (self.ctx.hub.env.clock(), reader.next(self, &mut session));
             let event = match login.as_ref().and_then(|login| login.expires) {
                 // A timeout never fires while events keep coming.
@@ -101,6 +111,11 @@ impl Dialect for Session<'_> {
         let user = self.user_limits;
         self.max_subs = lowest([settings.max_subs(), account.subscriptions, user.subs]);
         self.inbound = self.leaf.inbound.load_full().filter(|user| user.restricts_publishing());
+        let is_chosen_hub = self.leaf.remote.is_some() && !self.leaf.is_hub();
+        let restricts =
+            |user: &Arc<Checker>| user.restricts_publishing() || user.restricts_subscribing();
+        self.author =
+            self.leaf.inbound.load_full().filter(|user| !is_chosen_hub && restricts(user));
         let takes_responses = self.leaf.takes_notices();
         let max_payload =
             self.leaf.max_payload(user).map(|max| PayloadLimit { max, takes_responses });
@@ -153,6 +168,13 @@ impl Session<'_> {
             }
             Verdict::Violation => return,
         };
+        let authored = self.author.as_deref().and_then(|user| {
+            let block = message.payload.get(..parse_size(message.header_size)?)?;
+            let block = inbound.guarded().with_author(user, message.subject, block)?;
+            Some(Changed::of_message(block, message))
+        });
+        let authored = authored.as_ref().map(|changed| changed.message(message));
+        let message = authored.as_ref().unwrap_or(message);
         if let Some(denied) = read.relay(leaf.endpoint.origin(), message, |to| inbound.allows(to)) {
             let error =
                 format!("-ERR 'Permissions Violation for Publish to {}'\r\n", quote(&denied));

@@ -6,8 +6,9 @@ use crate::wire::headers;
 
 /// What follows `Nats-` in the headers that were orders for the first time that the message was
 /// published. Now they would refuse, divert or repeat it, or remove other messages.
-const SPENT: [&[u8]; 12] = [
+const SPENT: [&[u8]; 13] = [
     b"Msg-Id",
+    b"Author-May",
     b"Expected-",
     b"Rollup",
     b"Schedule",

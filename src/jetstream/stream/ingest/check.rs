@@ -237,6 +237,10 @@ impl Turn<'_> {
         if !payload.is_empty() {
             return Err(errors::MESSAGE_INCR_PAYLOAD);
         }
+        // The header is stored. If it broke the counter, a source would stop there, with all its subjects.
+        if given(directives.counter_sources).is_some_and(|text| !Counter::are_sources(text)) {
+            return Err(errors::MESSAGE_COUNTER_BROKEN);
+        }
         let others = [
             directives.rollup,
             directives.expected_stream,

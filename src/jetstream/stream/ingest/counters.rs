@@ -40,6 +40,12 @@ impl Counter {
         Some(Self { total, sources })
     }
 
+    /// Whether a client's value of the header with the contributions can be read, and replaced as one line.
+    pub fn are_sources(text: &[u8]) -> bool {
+        long_step::count(text.len() / 16);
+        !text.contains(&b'\r') && json::from_slice::<Sources>(text).is_ok()
+    }
+
     /// Sets what a subject of a source has contributed, and returns what that was before.
     pub fn contribute(&mut self, stream: String, subject: String, value: &Integer) -> Integer {
         let mut sources: Sources = json::from_slice(&self.sources).unwrap_or_default();

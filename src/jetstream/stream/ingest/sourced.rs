@@ -76,7 +76,16 @@ impl Turn<'_> {
                 return Ok(at);
             }
             let directives = Directives::read(&message.headers);
-            self.take_sourced(message, &directives).map_err(|e| (at, e))?;
+            let taken =
+                if message.place.is_some() || self.obeys_sourced(&message.headers, &directives) {
+                    self.take_sourced(message, &directives)
+                } else {
+                    // Replicas and further copies go by the stored headers.
+                    let mut plain = message.clone();
+                    headers::remove(&mut plain.headers, b"Nats-Rollup");
+                    self.take_sourced(&plain, &Directives::read(&plain.headers))
+                };
+            taken.map_err(|e| (at, e))?;
             self.count_step(directives.may_be_slow());
         }
         Ok(messages.len())
