@@ -79,6 +79,17 @@ fn a_temporary_consumer_replaces_none_and_names_its_creator() {
 }
 
 #[test]
+fn a_replaced_consumer_is_not_its_former_owners() {
+    let (server, mut admin) = start(&READERS);
+    let mut reader = server.client("r");
+    reader.api_ok("CONSUMER.CREATE.S.t", &lasting());
+    assert_eq!(text(&reader.request("$JS.API.CONSUMER.MSG.NEXT.S.t", "", "")), "s.a.1");
+    admin.api_ok("CONSUMER.DELETE.S.t", &Value::Null);
+    durable(&mut admin, "t");
+    assert_refused(&mut reader, "CONSUMER.MSG.NEXT.S.t", &Value::Null, "$CAN.consume.S.t");
+}
+
+#[test]
 fn a_reader_uses_only_its_own_consumers() {
     let (server, mut admin) = start(&READERS);
     durable(&mut admin, "d");

@@ -130,7 +130,7 @@ impl Caller {
         });
         match judged {
             Ok(Decision::Ask(question))
-                if !self.granted(state).memory.passes(&question, turn.by.now) =>
+                if !self.granted(state).memory.passes(holder, &question) =>
             {
                 self.granted(state).waiting = Some((question, Request::of(to, p)));
                 return Next::Question;
@@ -270,7 +270,7 @@ impl Session {
         }
     }
 
-    /// Forgets what the connection remembers for another identity, or by other permissions.
+    /// Forgets what the connection remembers for another identity.
     pub(super) fn renew_grants(&mut self, account: &Account, new: &Identity) {
         self.state.granted.take_if(|granted| !granted.memory.renew(account, &new.who));
     }

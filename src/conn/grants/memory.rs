@@ -1,19 +1,12 @@
-//! What a connection with grants remembers: which consumers are its user's.
+//! What a connection with grants remembers: what marks the consumers of its user.
 
 use super::asker::{Asker, Finding};
 use super::{Holder, Question, Refused};
 use crate::auth::authenticator::Who;
-use crate::base::Mono;
 use crate::broker::{Account, Hub};
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How many owners a connection remembers, and for how long.
-const OWNED_MAX: usize = 256;
-const OWNED_FOR: Duration = Duration::from_secs(10);
 
 /// The state of one connection, while its account and its user stay the same.
 #[derive(Debug)]
@@ -24,8 +17,6 @@ pub(in crate::conn) struct Memory {
     creator: String,
     /// Made at the first question, since it has a subscription.
     asker: Option<Asker>,
-    /// Streams and names of the user's temporary consumers, and until when that counts; oldest first.
-    owned: VecDeque<(String, String, Mono)>,
 }
 
 impl Memory {
@@ -42,7 +33,6 @@ impl Memory {
             who,
             creator: HEXLOWER.encode(&Sha256::digest(identity)[..16]),
             asker: None,
-            owned: VecDeque::new(),
         }
     }
 
@@ -51,17 +41,18 @@ impl Memory {
         &self.creator
     }
 
-    /// Forgets what depends on the permissions. Returns whether the rest holds for this identity.
-    pub(in crate::conn) fn renew(&mut self, account: &Account, who: &Who) -> bool {
-        self.owned.clear();
+    /// Whether it holds for this identity.
+    pub(in crate::conn) fn renew(&self, account: &Account, who: &Who) -> bool {
         self.account.id == account.id && self.who == *who
     }
 
-    /// Whether the answer to `question` is known to let its request pass.
-    pub(in crate::conn) fn passes(&self, question: &Question, now: Mono) -> bool {
+    /// Whether this server knows, without asking, that the answer to `question` lets its request pass.
+    pub(in crate::conn) fn passes(&self, holder: Holder<'_>, question: &Question) -> bool {
         let Question::Owner { stream, name, verb } = question else { return false };
-        // A deletion frees the name, so it always asks.
-        *verb != "own" && self.owned.iter().any(|it| it.1 == *name && it.0 == *stream && now < it.2)
+        // A deletion cannot be undone, and this server's table may lag, so that always asks.
+        let Some(assets) = self.account.assets().filter(|_| *verb != "own") else { return false };
+        let config = assets.consumer_config(stream, name);
+        config.is_some_and(|it| holder.knowing(Some(&*assets)).is_own(stream, &it, &self.creator))
     }
 
     /// Asks JetStream about a client's request to `to`. `headers` are those that concern how it is read.
@@ -81,17 +72,11 @@ impl Memory {
                 asker.consumers(holder, &self.creator, &stream, &to, &body).await
             }
             Question::Owner { stream, name, verb } => {
-                let until = self.hub.env.clock().now().after(OWNED_FOR);
                 let config = asker.consumer(&stream, &name).await;
-                self.owned.retain(|it| it.1 != name || it.0 != stream);
                 config.map(|(config, info)| {
                     if !holder.is_own(&stream, &config, &self.creator) {
                         return Finding::Refuse(Refused::needs(&[verb, &stream, &name]));
                     }
-                    if self.owned.len() >= OWNED_MAX {
-                        self.owned.pop_front();
-                    }
-                    self.owned.extend((verb != "own").then_some((stream, name, until)));
                     // A second request would come later than that of a user without grants, amid the first
                     // deliveries. If its answer overtakes them, nats-py takes the bucket for empty.
                     let wants_info =

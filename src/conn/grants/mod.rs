@@ -7,7 +7,7 @@
 //! consumers.rs  creating consumers
 //! streams.rs    configuring, purging and copying streams
 //! asker.rs      what only JetStream knows: owners, subjects of sequences, names
-//! memory.rs     what a connection remembers of consumers
+//! memory.rs     what marks the consumers of a connection's user
 //! ```
 //!
 //! The client's own server decides, since only it knows the user; JetStream knows nothing of grants. A body

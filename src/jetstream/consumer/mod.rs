@@ -73,7 +73,7 @@ use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPol
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::file::spelling;
 use crate::store::stream::StoredMessage;
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use core::{Core, Names};
 use letters::DeadLetterInbox;
 use std::ops::Range;
@@ -97,6 +97,8 @@ pub struct Consumer {
     pub name: String,
     /// The creation time.
     pub created: Time,
+    /// The configuration of `state`, for readers that must not wait for its lock.
+    config: ArcSwap<ConsumerConfig>,
     /// The broker endpoint that publishes the consumer's messages.
     endpoint: Arc<Endpoint>,
     steps: Steps,
@@ -284,6 +286,7 @@ impl Consumer {
             account: account.account.clone(),
             name,
             created,
+            config: ArcSwap::new(config.clone()),
             endpoint: account.endpoint().clone(),
             steps: Steps::new(me, disk_use),
             disk_use,
@@ -318,7 +321,7 @@ impl Consumer {
 
     /// Its configuration.
     pub fn config(&self) -> Arc<ConsumerConfig> {
-        self.state.lock().core.config().clone()
+        self.config.load_full()
     }
 
     /// Applies a validated update of the configuration. Blocks.
@@ -338,6 +341,7 @@ impl Consumer {
         {
             let mut state = self.state.lock();
             state.core.configure(config.clone(), now);
+            self.config.store(config.clone());
             if let Some(stream) = &stream
                 && old.rate_limit_bps != config.rate_limit_bps
             {
