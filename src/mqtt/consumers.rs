@@ -1,14 +1,14 @@
 //! The consumers of sessions: their configurations, and the requests that create and delete them.
 
-use super::api::{Api, ApiError, Nothing, kind, unless};
+use super::api::{Api, Nothing, RequestError, kind, unless};
 use super::max_ack_pending;
 use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, RELEASE, is_name};
 use super::session::subs::Filter;
 use super::session::table::Sessions;
-use super::streams::NewConsumer;
 use crate::base::duration::GoDuration;
 use crate::base::limits::{MQTT_DISCARDS_MAX, MQTT_SUBJECT_MAX};
 use crate::config::mqtt::MqttOptions;
+use crate::model::api::{CreateConsumerRequest, errors};
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
@@ -166,8 +166,8 @@ pub(super) async fn create(
     api: &Api,
     stream: &str,
     config: &ConsumerConfig,
-) -> Result<(), ApiError> {
-    let new = NewConsumer { stream_name: stream, config, action: "" };
+) -> Result<(), RequestError> {
+    let new = CreateConsumerRequest::new(stream, config.clone());
     let names = [stream, &config.durable_name];
     let _permit = api.creations.acquire().await;
     api.request::<Nothing>(kind::CREATE_CONSUMER, CREATE, &names, &new).await.map(drop)
@@ -175,19 +175,19 @@ pub(super) async fn create(
 
 /// Creates a consumer without waiting for the answer.
 pub(super) fn create_only(api: &Api, stream: &str, config: &ConsumerConfig) {
-    let new = NewConsumer { stream_name: stream, config, action: "" };
+    let new = CreateConsumerRequest::new(stream, config.clone());
     api.request_only(CREATE, &[stream, &config.durable_name], &new);
 }
 
 /// Deletes a consumer if it is there.
-pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
+pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), RequestError> {
     let (kind, names) = (kind::DELETE_CONSUMER, &[stream, name]);
     // The consumers of single subscriptions have random names.
     let deleted = match name.starts_with("$MQTT_") {
         true => api.delete_by_name(kind, DELETE, names, &()).await,
         false => api.request::<Nothing>(kind, DELETE, names, &()).await.map(drop),
     };
-    unless(deleted, ApiError::NO_CONSUMER).map(drop)
+    unless(deleted, &errors::CONSUMER_NOT_FOUND).map(drop)
 }
 
 /// Deletes a consumer of messages in the background, after its creation or deletion got no answer.
@@ -204,7 +204,7 @@ pub(super) fn discard(sessions: &Arc<Sessions>, name: Arc<str>) {
             api.hub.env.clock().sleep(DISCARDS.1).await;
             match api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE, &names, &()).await {
                 // Its creation may still be under way.
-                Err(e) if e.is(ApiError::NO_CONSUMER) && !was_missing => was_missing = true,
+                Err(e) if e.is(&errors::CONSUMER_NOT_FOUND) && !was_missing => was_missing = true,
                 Err(e) if e.is_temporary() => {}
                 _ => return,
             }

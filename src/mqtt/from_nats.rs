@@ -3,7 +3,7 @@
 //! Such a message is delivered live like any other. Its copies wait in a queue of the account, which
 //! one task writes in order, and repeats over a failover.
 
-use super::api::{ApiError, Question, kind};
+use super::api::{Question, RequestError, kind};
 use super::connection::publish::Message;
 use super::extras::Extras;
 use super::hand_over::Leader;
@@ -17,6 +17,7 @@ use crate::base::text::quote;
 use crate::broker::endpoint::Postponed;
 use crate::broker::{Account, Endpoint, Post, service};
 use crate::conn::client::{Client, Devices};
+use crate::model::api::errors::{self, ApiError};
 use crate::wire::headers;
 use crate::wire::mqtt::wishes::Wishes;
 use crate::wire::mqtt::{Property, topic};
@@ -54,29 +55,11 @@ struct Origin {
     server: Arc<Endpoint>,
 }
 
-/// Why a message is not stored, as in the errors of JetStream.
-struct Refusal {
-    status: u16,
-    code: u32,
-    description: String,
-}
-
-impl Refusal {
-    fn bad_request(description: impl ToString) -> Self {
-        Self { status: 400, code: ApiError::BAD_REQUEST, description: description.to_string() }
-    }
-
-    fn unavailable(description: impl ToString) -> Self {
-        Self { status: 503, code: ApiError::UNAVAILABLE, description: description.to_string() }
-    }
-}
-
-impl From<ApiError> for Refusal {
-    fn from(problem: ApiError) -> Self {
-        match problem {
-            ApiError::Refused { code, description } => Self { status: 503, code, description },
-            other => Self::unavailable(other),
-        }
+/// The error for a message that JetStream has not stored.
+fn refusal_of(problem: RequestError) -> ApiError {
+    match problem {
+        RequestError::Refused(error) => ApiError { code: 503, ..error },
+        other => errors::CLUSTER_NOT_AVAIL.saying(other),
     }
 }
 
@@ -92,19 +75,17 @@ impl Origin {
         }
     }
 
-    fn refuse(&self, Refusal { status, code, description }: &Refusal) {
+    fn refuse(&self, error: &ApiError) {
         self.client.ctx().hub.stats.mqtt_refused.fetch_add(1, Ordering::Relaxed);
-        let subject = quote(&self.subject);
+        let (subject, description) = (quote(&self.subject), &error.description);
         self.client.log_error(&format!(
             "Unable to store a message to {subject} for MQTT clients: {description}"
         ));
-        self.answer(
-            || json!({"error": {"code": status, "err_code": code, "description": description}}),
-        );
+        self.answer(|| json!({"error": error}));
     }
 
     /// Like [`Self::refuse`], while the publisher's batch is in use.
-    fn refuse_later(self, refusal: Refusal) {
+    fn refuse_later(self, refusal: ApiError) {
         let (tasks, waits) = (self.client.ctx().tasks.clone(), self.client.endpoint.postpone());
         tasks.spawn_abortable(async move {
             self.refuse(&refusal);
@@ -138,15 +119,15 @@ impl Devices for Mqtt {
         let is_possible = sessions.is_some() || insists && has_port || is_in_use();
         let topic = match (wishes.fault, topic_of(subject)) {
             (None, Some(topic)) if is_possible => topic,
-            (Some(fault), _) => return origin.refuse_later(Refusal::bad_request(fault)),
+            (Some(fault), _) => return origin.refuse_later(errors::BAD_REQUEST.saying(fault)),
             _ if !insists => return,
             (None, None) => {
                 let problem = "the subject stands for no MQTT topic";
-                return origin.refuse_later(Refusal::bad_request(problem));
+                return origin.refuse_later(errors::BAD_REQUEST.saying(problem));
             }
             (None, Some(_)) => {
                 let problem = "the account has no MQTT clients, and this server no port for them";
-                return origin.refuse_later(Refusal::unavailable(problem));
+                return origin.refuse_later(errors::CLUSTER_NOT_AVAIL.saying(problem));
             }
         };
         let mut extras = Extras::live(block);
@@ -171,11 +152,9 @@ impl Devices for Mqtt {
         let bytes = 2 * subject.len() + 2 * reply.len() + block.len() + payload.len();
         match of_account.from_nats.try_push(ONE_LINE, waiting, bytes, QUEUED_PER_ACCOUNT) {
             Ok(None) => {}
-            Err(Full) => origin.refuse_later(Refusal {
-                status: 429,
-                code: ApiError::TOO_MANY_REQUESTS,
-                description: "too many messages wait to be stored".to_owned(),
-            }),
+            Err(Full) => origin.refuse_later(
+                errors::STREAM_TOO_MANY_REQUESTS.saying("too many messages wait to be stored"),
+            ),
             Ok(Some(worker)) => {
                 let (work, steps) = (work(of_account.clone(), worker), account.long_steps.clone());
                 ctx.tasks.spawn_abortable(steps.admit(Box::pin(work)));
@@ -201,7 +180,7 @@ async fn work(of_account: Arc<OfAccount>, mut worker: Worker<Waiting>) {
         match opened {
             Ok(sessions) => store(&sessions, &batch).await,
             Err(problem) => {
-                let refusal = Refusal::unavailable(problem);
+                let refusal = errors::CLUSTER_NOT_AVAIL.saying(problem);
                 batch.iter().for_each(|waiting| waiting.origin.refuse(&refusal));
             }
         }
@@ -215,7 +194,7 @@ struct Copy<'a> {
     of: usize,
     stream: &'static str,
     question: Question<'a>,
-    outcome: Result<u64, ApiError>,
+    outcome: Result<u64, RequestError>,
 }
 
 async fn store(sessions: &Sessions, batch: &[Waiting]) {
@@ -233,12 +212,12 @@ async fn store(sessions: &Sessions, batch: &[Waiting]) {
             headers::append(kept.headers.to_mut(), MESSAGE_ID, &id);
         }
         for (stream, question) in [(RETAINED.0, retained), (MESSAGES.0, kept)] {
-            let outcome = Err(ApiError::no_leader());
+            let outcome = Err(RequestError::no_leader());
             copies.extend(question.map(|question| Copy { of, stream, question, outcome }));
         }
     }
     let repeats = api.repeats(kind::STORE);
-    let is_open = |copy: &Copy<'_>| copy.outcome.as_ref().is_err_and(ApiError::is_lost);
+    let is_open = |copy: &Copy<'_>| copy.outcome.as_ref().is_err_and(RequestError::is_lost);
     loop {
         let open: Vec<_> = copies.iter().filter(|it| is_open(it)).map(|it| &it.question).collect();
         let outcomes = api.put_all(&open).await;
@@ -262,7 +241,7 @@ async fn store(sessions: &Sessions, batch: &[Waiting]) {
             copies.iter().find(|it| it.outcome.is_err()).unwrap_or(&copies[copies.len() - 1]);
         match &telling.outcome {
             Ok(seq) => origin.answer(|| json!({"stream": telling.stream, "seq": seq})),
-            Err(problem) => origin.refuse(&problem.clone().into()),
+            Err(problem) => origin.refuse(&refusal_of(problem.clone())),
         }
     }
 }

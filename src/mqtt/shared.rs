@@ -5,7 +5,7 @@
 //! stream of sessions, and the last one to leave deletes the consumer. A marker counts only while its
 //! session's record has the subscription: a crash, or a takeover by upstream's server, leaves it behind.
 
-use super::api::{ApiError, Get, Message, unless};
+use super::api::{Get, Message, RequestError, unless};
 use super::consumers;
 use super::delivery::outbox::{Outbox, Sink};
 use super::delivery::writer::Writer;
@@ -17,6 +17,7 @@ use crate::base::Mono;
 use crate::base::sorted::SortedMap;
 use crate::base::text::parse_u64;
 use crate::model::ConsumerConfig;
+use crate::model::api::errors;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub(super) async fn join(
     sessions: &Sessions,
     config: &ConsumerConfig,
     hash: &str,
-) -> Result<(), ApiError> {
+) -> Result<(), RequestError> {
     let (api, marker) = (&sessions.api, marker(sessions, &config.durable_name, hash));
     api.put(&marker, b"", wall_ms(&api.hub).to_string().as_bytes()).await?;
     consumers::create(api, MESSAGES.0, config).await
@@ -63,7 +64,7 @@ pub(super) async fn leave(sessions: &Sessions, group: &str, hash: &str) {
 }
 
 /// Deletes the consumer of a group that has no member.
-async fn end_if_empty(sessions: &Sessions, group: &str) -> Result<(), ApiError> {
+async fn end_if_empty(sessions: &Sessions, group: &str) -> Result<(), RequestError> {
     let (any, mut seq) = (marker(sessions, group, "*"), 0);
     while let Some(marker) = next_marker(sessions, &any, seq).await? {
         if is_new(sessions, &marker) || !is_left_behind(sessions, &marker).await? {
@@ -76,7 +77,7 @@ async fn end_if_empty(sessions: &Sessions, group: &str) -> Result<(), ApiError> 
 }
 
 /// Removes the markers that were left behind, and the consumers that only they kept.
-pub(super) async fn sweep(sessions: &Sessions) -> Result<(), ApiError> {
+pub(super) async fn sweep(sessions: &Sessions) -> Result<(), RequestError> {
     let (all, mut seq) = (marker(sessions, "*", "*"), 0);
     let mut pace = Pace::new(sessions.api.hub.env.clock());
     while let Some(marker) = next_marker(sessions, &all, seq).await? {
@@ -100,9 +101,9 @@ async fn next_marker(
     sessions: &Sessions,
     filter: &str,
     after: u64,
-) -> Result<Option<Message>, ApiError> {
+) -> Result<Option<Message>, RequestError> {
     let next = Get { seq: after.saturating_add(1), next_by_subj: filter, ..Get::default() };
-    unless(sessions.api.get(SESSIONS.0, next).await, ApiError::NO_MESSAGE)
+    unless(sessions.api.get(SESSIONS.0, next).await, &errors::NO_MESSAGE_FOUND)
 }
 
 /// The group and the member of a marker. Clients can write markers, so no other consumer passes for
@@ -118,11 +119,11 @@ fn is_new(sessions: &Sessions, marker: &Message) -> bool {
 }
 
 /// Whether the member's record is gone, or lacks the subscription.
-async fn is_left_behind(sessions: &Sessions, marker: &Message) -> Result<bool, ApiError> {
+async fn is_left_behind(sessions: &Sessions, marker: &Message) -> Result<bool, RequestError> {
     let Some((group, member)) = names(marker) else { return Ok(false) };
     let subject = sessions.subject(member);
     let last = Get { last_by_subj: &subject, ..Get::default() };
-    let stored = unless(sessions.api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE)?;
+    let stored = unless(sessions.api.get(SESSIONS.0, last).await, &errors::NO_MESSAGE_FOUND)?;
     let Some(stored) = stored else { return Ok(true) };
     Ok(read_part::<Memberships>(stored.seq, &stored.data).is_ok_and(|all| !all.has(group)))
 }

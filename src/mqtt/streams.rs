@@ -1,18 +1,19 @@
 //! Creates an account's MQTT streams, and migrates the data of servers before 2.10.
 
-use super::api::{Api, ApiError, Get, Nothing, kind, unless};
+use super::api::{Api, Get, Nothing, RequestError, kind, unless};
 use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
 use crate::base::duration::GoDuration;
 use crate::base::json::Decoder;
 use crate::base::limits::MQTT_LISTED_STREAMS_MAX;
 use crate::base::net::Net;
 use crate::config::options::Options;
+use crate::model::api::{CreateConsumerRequest, ListRequest, errors};
 use crate::model::{
-    AckPolicy, ConsumerConfig, DeliverPolicy, DiscardPolicy, RetentionPolicy, StreamConfig,
-    short_hash,
+    AckPolicy, ConsumerConfig, DeliverPolicy, DiscardPolicy, RetentionPolicy, SequencePair,
+    StreamConfig, short_hash,
 };
 use crate::wire::mqtt::topic;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::time::Duration;
 
 /// How long moving the retained messages of an old server may take.
@@ -108,7 +109,7 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<bool, String>
 
 /// Notes the domain of the streams if it is the expected one. Mappings and imports can lead to
 /// another, which may change without this server's knowledge.
-async fn confirm_home(api: &Api, wanted: &Wanted<'_>) -> Result<(), ApiError> {
+async fn confirm_home(api: &Api, wanted: &Wanted<'_>) -> Result<(), RequestError> {
     let Some(home) = wanted.home else { return Ok(()) };
     let info: Info = api.request(kind::STREAM_INFO, "STREAM.INFO", &[SESSIONS.0], &()).await?;
     if info.domain == home {
@@ -128,7 +129,7 @@ async fn ensure(
     let look_up = async || {
         let info =
             api.request::<Info>(kind::STREAM_INFO, "STREAM.INFO", &[&config.name], &()).await;
-        let info = unless(info, ApiError::NO_STREAM);
+        let info = unless(info, &errors::STREAM_NOT_FOUND);
         info.map_err(|e| format!("lookup {what} stream for account {account:?}: {e}"))
     };
     if let Some(info) = look_up().await? {
@@ -146,7 +147,7 @@ async fn ensure(
     match api.request::<Info>(kind::CREATE_STREAM, "STREAM.CREATE", &[&config.name], config).await {
         Ok(created) => Ok((created.config.unwrap_or_default(), true)),
         // Another server created the stream first.
-        Err(e) if e.is(ApiError::STREAM_EXISTS) => {
+        Err(e) if e.is(&errors::STREAM_NAME_EXIST) => {
             let info = look_up().await?.and_then(|info| info.config);
             Ok((info.unwrap_or_default(), false))
         }
@@ -190,7 +191,7 @@ async fn move_retained(api: &Api) -> Result<(), String> {
     let (start, mut seen, mut moved) = (clock.now(), 0, 0);
     loop {
         let next = Get { next_by_subj: OLD_RETAINED, ..Get::default() };
-        let next = unless(api.get(RETAINED.0, next).await, ApiError::NO_MESSAGE);
+        let next = unless(api.get(RETAINED.0, next).await, &errors::NO_MESSAGE_FOUND);
         let Some(message) = next.map_err(|e| e.to_string())? else { break };
         match Decoder::default().decode::<Old>(&message.data) {
             Ok(Old { subject }) if is_of_a_topic(&subject) => {
@@ -234,7 +235,7 @@ async fn move_sessions(api: &Api, domain: &str) {
     }
 }
 
-async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
+async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), RequestError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Names {
@@ -246,14 +247,11 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
     struct Old {
         id: String,
     }
-    #[derive(Serialize)]
-    struct From {
-        offset: usize,
-    }
     let (mut offset, mut old) = (0, Vec::new());
     loop {
-        let names: Names =
-            api.request(kind::STREAM_NAMES, "STREAM.NAMES", &[], &From { offset }).await?;
+        let names: Names = api
+            .request(kind::STREAM_NAMES, "STREAM.NAMES", &[], &ListRequest::after(offset))
+            .await?;
         let streams = names.streams.unwrap_or_default();
         offset += streams.len();
         let done = streams.is_empty() || offset >= names.total.min(MQTT_LISTED_STREAMS_MAX);
@@ -289,33 +287,20 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A request for a consumer.
-#[derive(Serialize)]
-pub(super) struct NewConsumer<'a> {
-    pub(super) stream_name: &'a str,
-    pub(super) config: &'a ConsumerConfig,
-    pub(super) action: &'a str,
-}
-
 /// Creates the consumer `name`, which delivers all retained messages to `inbox`. Returns their
 /// number.
-pub(super) async fn read_retained(api: &Api, name: &str, inbox: &str) -> Result<u64, ApiError> {
+pub(super) async fn read_retained(api: &Api, name: &str, inbox: &str) -> Result<u64, RequestError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Created {
         num_pending: u64,
-        delivered: Sequences,
-    }
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Sequences {
-        consumer_seq: u64,
+        delivered: SequencePair,
     }
     // Delete the consumer that a server before 2.10.11 may have left.
     let old = format!("{}_{}", RETAINED.0, api.server);
     api.request_only("CONSUMER.DELETE", &[RETAINED.0, &old], &());
     let config = retained_reader(name, inbox);
-    let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
+    let new = CreateConsumerRequest::new(RETAINED.0, config);
     let created: Created =
         api.request(kind::CREATE_CONSUMER, "CONSUMER.CREATE", &[RETAINED.0], &new).await?;
     Ok(created.num_pending.saturating_add(created.delivered.consumer_seq))
@@ -334,7 +319,7 @@ pub(super) fn replace_retained_reader(
         opt_start_seq: first,
         ..retained_reader(new, inbox)
     };
-    let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
+    let new = CreateConsumerRequest::new(RETAINED.0, config);
     api.request_only("CONSUMER.CREATE", &[RETAINED.0], &new);
 }
 

@@ -4,7 +4,7 @@
 //! message goes to a subscription of another server that it has not asked about. A member of a cluster
 //! whose JetStream has stopped or is starting asks for all streams, and a single server waits.
 
-use super::api::{self, Api, ApiError, kind};
+use super::api::{self, Api, RequestError, kind};
 use super::hand_over::subscriptions;
 use super::session::table::Sessions;
 use crate::base::Mono;
@@ -16,6 +16,7 @@ use crate::broker::acknowledger::split_repeat;
 use crate::broker::service::ClusterStreams;
 use crate::broker::{Acknowledger, Arrival, Endpoint, Subscription};
 use crate::model::StreamConfig;
+use crate::model::api::ListRequest;
 use hashbrown::HashMap;
 use serde::Deserialize;
 use std::sync::atomic::Ordering;
@@ -54,7 +55,7 @@ struct Awaited {
     /// The publisher, whose reader waits.
     client: Arc<Endpoint>,
     stream: Arc<Acknowledger>,
-    answer: Option<Result<(), ApiError>>,
+    answer: Option<Result<(), RequestError>>,
 }
 
 /// What JetStream has told about its streams.
@@ -142,7 +143,11 @@ impl UserStreams {
 
     /// Asks the cluster for all streams, if that is needed, or until `is_over`. Those without a leader
     /// are waited for as long as a failover may take. A single server waits for its own JetStream.
-    pub(super) async fn list(&self, api: &Api, is_over: impl Fn() -> bool) -> Result<(), ApiError> {
+    pub(super) async fn list(
+        &self,
+        api: &Api,
+        is_over: impl Fn() -> bool,
+    ) -> Result<(), RequestError> {
         if !self.needs_list(api) {
             return Ok(());
         }
@@ -184,7 +189,7 @@ impl UserStreams {
         self.awaited.lock().insert(number, awaited);
     }
 
-    pub(super) fn answer(&self, number: u64) -> Option<Result<(), ApiError>> {
+    pub(super) fn answer(&self, number: u64) -> Option<Result<(), RequestError>> {
         self.awaited.lock().get(&number)?.answer.clone()
     }
 
@@ -307,7 +312,7 @@ fn leads_to(sub: &Subscription, to: &[u8]) -> bool {
 }
 
 /// Adds the account's streams to `found`. Returns whether none is missing.
-async fn ask_for_all(api: &Api, found: &mut Vec<Info>) -> Result<bool, ApiError> {
+async fn ask_for_all(api: &Api, found: &mut Vec<Info>) -> Result<bool, RequestError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Page {
@@ -317,7 +322,7 @@ async fn ask_for_all(api: &Api, found: &mut Vec<Info>) -> Result<bool, ApiError>
     }
     let mut offset = 0;
     loop {
-        let request = serde_json::json!({ "offset": offset });
+        let request = ListRequest::after(offset);
         let page: Page = api.request(kind::STREAM_LIST, "STREAM.LIST", &[], &request).await?;
         let count = page.streams.as_ref().map_or(0, Vec::len) + page.missing.len();
         found.extend(page.streams.into_iter().flatten());
@@ -329,13 +334,13 @@ async fn ask_for_all(api: &Api, found: &mut Vec<Info>) -> Result<bool, ApiError>
 }
 
 /// The stream that stores messages to `subject`.
-async fn ask_for_stream(api: &Api, subject: &str) -> Result<Option<Info>, ApiError> {
+async fn ask_for_stream(api: &Api, subject: &str) -> Result<Option<Info>, RequestError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Names {
         streams: Option<Vec<String>>,
     }
-    let request = serde_json::json!({ "subject": subject });
+    let request = ListRequest { offset: 0, subject: subject.to_owned() };
     let names: Names = api.request(kind::STREAM_NAMES, NAMES, &[], &request).await?;
     let Some(name) = names.streams.unwrap_or_default().pop() else { return Ok(None) };
     api.request(kind::STREAM_INFO, "STREAM.INFO", &[&name], &()).await.map(Some)

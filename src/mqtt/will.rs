@@ -8,7 +8,7 @@
 //! so a device that returns with a new client id replaces the will of its lost connection. That will
 //! would come late, and overwrite the device's "online".
 
-use super::api::{self, Api, ApiError, Get, unless};
+use super::api::{self, Api, Get, RequestError, unless};
 use super::connection::Connection;
 use super::connection::ended::Ended;
 use super::connection::publish::{Cause, Message};
@@ -18,6 +18,7 @@ use super::session::Session;
 use super::session::table::Sessions;
 use super::wall_ms;
 use crate::broker::{Post, Posts};
+use crate::model::api::errors;
 use crate::model::short_hash_of_bytes;
 use crate::wire::mqtt::topic::{self, WILL};
 use crate::wire::mqtt::{Place, Properties, Will};
@@ -60,7 +61,7 @@ impl Connection {
         session: &Session,
         will: &Will,
         expiry_s: u32,
-    ) -> Result<Option<Box<StoredWill>>, ApiError> {
+    ) -> Result<Option<Box<StoredWill>>, RequestError> {
         let api = &sessions.api;
         let Some(subject) = topic::to_subject(&will.topic).ok().filter(|_| self.may_leave(will))
         else {
@@ -88,8 +89,8 @@ impl Connection {
     }
 }
 
-async fn fetch(api: &Api, seq: u64) -> Result<Option<api::Message>, ApiError> {
-    unless(api.get(SESSIONS.0, Get { seq, ..Get::default() }).await, ApiError::NO_MESSAGE)
+async fn fetch(api: &Api, seq: u64) -> Result<Option<api::Message>, RequestError> {
+    unless(api.get(SESSIONS.0, Get { seq, ..Get::default() }).await, &errors::NO_MESSAGE_FOUND)
 }
 
 /// Without an answer, a live copy would be too late to trust.
@@ -102,7 +103,7 @@ pub(super) async fn end_stored(
     sessions: &Sessions,
     session: &Session,
     is_due: bool,
-) -> Result<(), ApiError> {
+) -> Result<(), RequestError> {
     let Some(seq) = session.lock().will.as_ref().map(|will| will.seq) else { return Ok(()) };
     let api = &sessions.api;
     let stored = fetch(api, seq).await?;
@@ -145,7 +146,7 @@ async fn publish_stored(
     sessions: &Sessions,
     name: &str,
     stored: &api::Message,
-) -> Result<(), ApiError> {
+) -> Result<(), RequestError> {
     let (block, payload) = (&*stored.hdrs, &*stored.data);
     let (api, subject) = (&sessions.api, name.as_bytes());
     let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject));

@@ -4,7 +4,6 @@
 //! the answers.
 
 use super::consumers::CREATED_BY;
-use super::gets::{InfoRequest, ListRequest};
 use super::{API, Holder, Listing, Refused, Search, Subjects, is_name};
 use crate::base::json;
 use crate::base::limits::LIST_BYTES_MAX;
@@ -12,8 +11,8 @@ use crate::base::sorted::SortedMap;
 use crate::broker::{Account, Hears, Hub, Post, Replies, Requester, ScopedSubscription, service};
 use crate::conn::guards::destinations;
 use crate::model::ConsumerConfig;
-use crate::model::api::GetRequest;
 use crate::model::api::errors::{self, ApiError, CLUSTER_NOT_AVAIL, NO_MESSAGE_FOUND};
+use crate::model::api::{GetRequest, InfoRequest, ListRequest, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -56,14 +55,9 @@ pub(in crate::conn) enum Finding {
 
 /// Reads an answer of the API.
 fn read<T: DeserializeOwned>(answer: Option<&[u8]>) -> Result<T, ApiError> {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Failed {
-        error: Option<ApiError>,
-    }
     let answer = answer.ok_or(CLUSTER_NOT_AVAIL)?;
     match json::from_slice(answer) {
-        Ok(Failed { error: Some(error) }) => Err(error),
+        Ok(Outcome { error: Some(error) }) => Err(error),
         _ => json::from_slice(answer).map_err(|_| CLUSTER_NOT_AVAIL),
     }
 }

@@ -2,12 +2,12 @@
 
 use super::filters::or_all;
 use super::{API, Decision, Holder, Judged, Refused, Rewritten, decode, is_name, shown};
-use crate::base::json::{self, is_zero};
+use crate::base::json;
 use crate::base::limits::MAX_CONFIG_SUBJECT;
 use crate::conn::guards::is_reserved;
+use crate::model::api::CreateConsumerRequest;
 use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig};
 use crate::wire::subject;
-use serde::{Deserialize, Serialize};
 
 /// The key of the metadata that marks a temporary consumer as its user's.
 pub(super) const CREATED_BY: &str = "created_by";
@@ -15,17 +15,6 @@ pub(super) const CREATED_BY: &str = "created_by";
 const EXTENSIONS: [&str; 2] = ["ext.dead_letter", "ext.max_ack_pending_per_subject"];
 /// The longest inactive threshold of a temporary consumer, in nanoseconds.
 const INACTIVE_MAX: i64 = 3600 * 1_000_000_000;
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Creation {
-    stream_name: String,
-    config: ConsumerConfig,
-    #[serde(skip_serializing_if = "is_zero")]
-    action: ConsumerAction,
-    #[serde(skip_serializing_if = "is_zero")]
-    pedantic: bool,
-}
 
 /// A consumer's filters; at least one.
 fn filters(config: &ConsumerConfig) -> Vec<&str> {
@@ -70,12 +59,12 @@ impl Holder<'_> {
         body: &[u8],
         creator: &str,
     ) -> Judged {
-        let mut request: Creation = decode(body, &[])?;
-        let config = &mut request.config;
+        let mut request = decode(body, &[])?;
+        let CreateConsumerRequest { stream_name, config, action, pedantic: _ } = &mut request;
         let names = [named, &config.name, &config.durable_name];
         let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default().to_owned();
         if names.iter().any(|other| !other.is_empty() && *other != name)
-            || request.stream_name != stream
+            || stream_name != stream
             || filter.is_some_and(|filter| filter != config.filter_subject)
         {
             return Err(Refused::because(
@@ -107,7 +96,7 @@ impl Holder<'_> {
                     subject = filter.map(|_| format!("{API}CONSUMER.CREATE.{stream}.{name}"));
                 }
                 // An update could replace the consumer of another user.
-                request.action = ConsumerAction::Create;
+                *action = ConsumerAction::Create;
             }
         }
         if config.durable_name.is_empty() {

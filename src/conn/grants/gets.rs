@@ -2,9 +2,8 @@
 
 use super::filters::or_all;
 use super::{Decision, Holder, Judged, Question, Refused, decode, is_name, require};
-use crate::base::json::{self, is_zero};
-use crate::model::api::GetRequest;
-use serde::{Deserialize, Serialize};
+use crate::base::json;
+use crate::model::api::{GetRequest, InfoRequest, ListRequest};
 
 /// A get of one message that may lie in any of several filters, or in none.
 #[derive(Debug)]
@@ -14,31 +13,12 @@ pub struct Search {
     pub(super) filters: Vec<String>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct InfoRequest {
-    #[serde(skip_serializing_if = "is_zero")]
-    pub offset: i64,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub deleted_details: bool,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub subjects_filter: String,
-}
-
 /// A request for stream information whose `subjects_filter` has several granted parts.
 #[derive(Debug)]
 pub struct Subjects {
     pub(super) stream: String,
     pub(super) request: InfoRequest,
     pub(super) filters: Vec<String>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct ListRequest {
-    pub offset: i64,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub subject: String,
 }
 
 /// A request for a list of which the user may see a part.
@@ -122,8 +102,9 @@ impl Holder<'_> {
     pub(super) fn stream_info(self, stream: &str, body: &[u8]) -> Judged {
         require(self.grants.shows(stream) && is_name(stream), &["info", stream])?;
         let mut request: InfoRequest = decode(body, &[])?;
-        if !request.subjects_filter.is_empty() {
-            let mut filters = self.narrow(stream, &[&request.subjects_filter])?;
+        let InfoRequest { subjects_filter, offset: _, deleted_details: _ } = &request;
+        if !subjects_filter.is_empty() {
+            let mut filters = self.narrow(stream, &[subjects_filter])?;
             if filters.len() > 1 {
                 let subjects = Subjects { stream: stream.to_owned(), request, filters };
                 return Ok(Decision::Ask(Question::Subjects(subjects)));
@@ -140,7 +121,7 @@ impl Holder<'_> {
             None => (self.grants.has_streams(), self.grants.shows_all()),
         };
         require(shows_some, &["info", stream.unwrap_or("*")])?;
-        let request: ListRequest = decode(body, &[])?;
+        let request @ ListRequest { offset: _, subject: _ } = decode(body, &[])?;
         let is_observer = |stream: &&str| !self.grants.consumes(stream.as_bytes(), b"");
         if let Some(stream) = stream.filter(|_| shows_all && is_detailed).filter(is_observer) {
             let (to, body) = (format!("CONSUMER.LIST.{stream}"), json::compact(&request));

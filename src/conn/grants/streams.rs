@@ -4,47 +4,18 @@
 use super::filters::{bucket_of, check_valid, lacks, or_all};
 use super::{Decision, Holder, Judged, Refused, decode, require, shown};
 use crate::auth::grants::covers;
-use crate::base::json::{Decoder, is_zero};
+use crate::base::json::Decoder;
 use crate::conn::guards::republished;
+use crate::model::api::{PurgeRequest, RequestFlags, SnapshotRequest};
 use crate::model::{RetentionPolicy, StreamConfig, StreamSource};
-use serde::{Deserialize, Serialize};
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Flags {
-    #[serde(skip_serializing_if = "is_zero")]
-    pedantic: bool,
-}
+use serde::Serialize;
 
 #[derive(Serialize)]
 struct Configuration {
     #[serde(flatten)]
     config: StreamConfig,
     #[serde(flatten)]
-    flags: Flags,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Purge {
-    #[serde(skip_serializing_if = "is_zero")]
-    seq: u64,
-    #[serde(skip_serializing_if = "is_zero")]
-    filter: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    keep: u64,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Snapshot {
-    deliver_subject: String,
-    no_consumers: bool,
-    #[serde(skip_serializing_if = "is_zero")]
-    chunk_size: i64,
-    #[serde(skip_serializing_if = "is_zero")]
-    window_size: i64,
-    jsck: bool,
+    flags: RequestFlags,
 }
 
 impl Holder<'_> {
@@ -83,6 +54,7 @@ impl Holder<'_> {
             }
         }
         let flags = Decoder::default().decode(body).unwrap_or_default();
+        let RequestFlags { pedantic: _ } = flags;
         Ok(Decision::send(&Configuration { config, flags }))
     }
 
@@ -138,8 +110,9 @@ impl Holder<'_> {
 
     /// `STREAM.PURGE.<stream>`.
     pub(super) fn purge(self, stream: &str, body: &[u8]) -> Judged {
-        let request: Purge = decode(body, &[])?;
-        let filter = or_all(&request.filter);
+        let request = decode(body, &[])?;
+        let PurgeRequest { filter, seq: _, keep: _ } = &request;
+        let filter = or_all(filter);
         check_valid(filter)?;
         let is_writer = self.grants.writes(stream, filter);
         if is_writer && !self.user.denies_some_of(filter.as_bytes()) {
@@ -159,8 +132,15 @@ impl Holder<'_> {
     /// `STREAM.SNAPSHOT.<stream>`.
     pub(super) fn snapshot(self, stream: &str, body: &[u8]) -> Judged {
         self.manage(stream)?;
-        let request: Snapshot = decode(body, &[])?;
-        self.check_target(&request.deliver_subject)?;
+        let request = decode(body, &[])?;
+        let SnapshotRequest {
+            deliver_subject,
+            no_consumers: _,
+            chunk_size: _,
+            window_size: _,
+            jsck: _,
+        } = &request;
+        self.check_target(deliver_subject)?;
         Ok(Decision::send(&request))
     }
 

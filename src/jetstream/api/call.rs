@@ -2,7 +2,6 @@
 
 use super::Role;
 use super::cluster::ClusterApi;
-use super::consumers::CreateConsumerRequest;
 use super::overdue::Patience;
 use crate::base::blocking_task::BoxFuture;
 use crate::base::json::{self, Decoder};
@@ -14,6 +13,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::AdvisoryClient;
 use crate::jetstream::stream::JsAccount;
 use crate::model::ClientInfo;
+use crate::model::api::CreateConsumerRequest;
 use crate::wire::{headers, subject};
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};

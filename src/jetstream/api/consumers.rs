@@ -14,29 +14,18 @@ use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::sourcing::position::{
     RESTORED_SEQUENCE, STREAM_IDENTITY, identity, names_last_message,
 };
-use crate::model::{
-    AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, StreamConfig, Time,
-};
+use crate::model::api::CreateConsumerRequest;
+use crate::model::{AckPolicy, ConsumerConfig, RetentionPolicy, StreamConfig, Time};
 use crate::wire::headers;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// A request to create or update a consumer.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(in crate::jetstream) struct CreateConsumerRequest {
-    pub stream_name: String,
-    pub config: ConsumerConfig,
-    pub action: ConsumerAction,
-    pub pedantic: bool,
-}
 
 impl CreateConsumerRequest {
     /// Reads a request and checks its names against its subject.
     ///
     /// # Errors
     /// If the request is malformed, or its names differ from the subject's.
-    pub fn read(call: &Call<'_>) -> Result<Self, ApiError> {
+    pub(super) fn read(call: &Call<'_>) -> Result<Self, ApiError> {
         let mut request = match (&*call.name(1), &*call.name(3)) {
             ("DURABLE", _) => Self::durable(call),
             (_, "") => Self::ephemeral(call),

@@ -14,6 +14,7 @@ use crate::jetstream::plan::bounds;
 use crate::jetstream::plan::catalog::Catalog;
 use crate::jetstream::stream::StreamInfo;
 use crate::model::StreamConfig;
+use crate::model::api::{InfoRequest, ListRequest};
 use crate::store::stream::Filter;
 use crate::store::subject_counts::SubjectCounts;
 use crate::wire::subject;
@@ -31,24 +32,9 @@ const SUBJECTS: usize = 100_000;
 const INFO_BYTES: usize = 2048;
 
 #[derive(Default, Deserialize)]
-#[serde(default, rename = "JSApiStreamNamesRequest")]
-struct StreamNamesRequest {
-    offset: i64,
-    subject: String,
-}
-
-#[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiConsumersRequest")]
 struct ConsumersRequest {
     offset: i64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename = "JSApiStreamInfoRequest")]
-struct StreamInfoRequest {
-    offset: i64,
-    deleted_details: bool,
-    subjects_filter: String,
 }
 
 /// The paging fields of a response.
@@ -152,7 +138,7 @@ fn page_of_streams(
     limit: usize,
 ) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
     let catalog = streams(call)?;
-    let request: StreamNamesRequest = call.optional_body()?;
+    let request: ListRequest = call.optional_body()?;
     bounds::check_filters([&request.subject])?;
     let filter = request.subject.as_bytes();
     let mut streams: Vec<_> = if filter.is_empty() {
@@ -209,7 +195,7 @@ struct StreamDetails {
 
 /// `STREAM.INFO.<stream>`.
 pub(super) fn stream_info(call: &Call<'_>) -> Answer {
-    let request: StreamInfoRequest = call.optional_body()?;
+    let request: InfoRequest = call.optional_body()?;
     let stream = call.account.stream(&call.name(2))?;
     bounds::check_filters([&request.subjects_filter])?;
     let mut info = stream.info();

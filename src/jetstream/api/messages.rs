@@ -8,19 +8,11 @@ use crate::jetstream::plan::bounds::{self, is_long_pattern};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::replica::{self, Delete, Purge};
 use crate::model::Time;
-use crate::model::api::GetRequest;
+use crate::model::api::{DeleteRequest, GetRequest, PurgeRequest};
 use crate::store::stream::{Filter, StoreError, StoredMessage};
 use data_encoding::BASE64;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::sync::Arc;
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename = "JSApiStreamPurgeRequest")]
-struct PurgeRequest {
-    seq: u64,
-    filter: String,
-    keep: u64,
-}
 
 #[derive(Serialize)]
 struct Purged {
@@ -76,13 +68,6 @@ fn propose(call: &Call<'_>, stream: &Arc<Stream>, entry: &[u8]) -> Answer {
     }
     stream.propose(entry);
     call.answer_later()
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename = "JSApiMsgDeleteRequest")]
-struct DeleteRequest {
-    seq: u64,
-    no_erase: bool,
 }
 
 /// `STREAM.MSG.DELETE.<stream>`.

@@ -15,11 +15,12 @@ use crate::jetstream::events::{self, AdvisoryClient, SnapshotComplete, SnapshotC
 use crate::jetstream::metadata;
 use crate::jetstream::stream::transfers::{Kind, Permit};
 use crate::jetstream::stream::{Frozen, JsAccount};
+use crate::model::api::SnapshotRequest;
 use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::file::snapshot::SnapshotError;
 use crate::store::s2_stream::Chunks;
 use crate::wire::subject;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -33,17 +34,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a subscription to the deliver subject, and the polling interval.
 const INTEREST: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename = "JSApiStreamSnapshotRequest")]
-struct SnapshotRequest {
-    deliver_subject: String,
-    no_consumers: bool,
-    chunk_size: i64,
-    window_size: i64,
-    /// Whether to check all messages, which every snapshot does.
-    jsck: bool,
-}
 
 #[derive(Serialize)]
 struct StartResponse {

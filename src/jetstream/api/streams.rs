@@ -13,15 +13,8 @@ use crate::jetstream::metadata;
 use crate::jetstream::plan::stream_config::{self, Setting};
 use crate::jetstream::stream::Stream;
 use crate::model::StreamConfig;
-use serde::Deserialize;
+use crate::model::api::RequestFlags;
 use std::sync::Arc;
-
-/// The fields of a create or update request besides the configuration.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct RequestFlags {
-    pedantic: bool,
-}
 
 /// Decodes the request's configuration and `pedantic` flag.
 fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {

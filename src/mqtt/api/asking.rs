@@ -1,6 +1,6 @@
 //! Waits for the answers to requests, and repeats those that a failover has lost.
 
-use super::{Api, ApiError, check, kind, timed_out};
+use super::{Api, RequestError, check, kind, timed_out};
 use crate::base::{Clock, Mono};
 use crate::broker::service;
 use crate::mqtt::hand_over::Leaders;
@@ -35,7 +35,7 @@ pub(in crate::mqtt) struct Repeats<'a> {
 
 impl Repeats<'_> {
     /// Whether another try follows one that had this problem. Pauses before it.
-    pub(in crate::mqtt) async fn follow(self, problem: &ApiError) -> bool {
+    pub(in crate::mqtt) async fn follow(self, problem: &RequestError) -> bool {
         let follows = problem.is_lost() && self.clock.now() < self.end;
         if follows {
             self.clock.sleep(LOOK_INTERVAL).await;
@@ -89,7 +89,7 @@ impl Api {
         subject: &str,
         headers: &[u8],
         payload: &[u8],
-    ) -> Result<Vec<u8>, ApiError> {
+    ) -> Result<Vec<u8>, RequestError> {
         loop {
             let answer = self.ask(kind, "", subject, headers, payload).await;
             match answer.and_then(|answer| check(&answer).map(|()| answer)) {
@@ -107,7 +107,7 @@ impl Api {
         subject: &str,
         headers: &[u8],
         payload: &[u8],
-    ) -> Result<Vec<u8>, ApiError> {
+    ) -> Result<Vec<u8>, RequestError> {
         let is_write = matches!(kind, kind::STORE | kind::STORE_SESSION);
         let permits = if is_write { &self.writes } else { &self.permits };
         // A takeover does not ask JetStream, and must not hold up those who do if its server is frozen.
@@ -120,7 +120,7 @@ impl Api {
             Question { subject: subject.as_bytes().into(), headers: headers.into(), payload };
         let timeout = if kind == kind::TAKE_OVER { TAKEOVER_MAX } else { self.timeout };
         let mut answers = self.ask_all((kind, about), &[&question], timeout).await;
-        answers.pop().unwrap_or_else(|| Err(ApiError::no_leader()))
+        answers.pop().unwrap_or_else(|| Err(RequestError::no_leader()))
     }
 
     /// Sends acks to these subjects until their consumers have confirmed all, or until `is_over`.
@@ -129,7 +129,7 @@ impl Api {
         &self,
         subjects: Vec<String>,
         is_over: impl Fn() -> bool,
-    ) -> Result<bool, ApiError> {
+    ) -> Result<bool, RequestError> {
         let ack = |subject: String| Question {
             subject: subject.into_bytes().into(),
             headers: Cow::default(),
@@ -159,7 +159,7 @@ impl Api {
         (kind, about): (&'static str, &str),
         questions: &[&Question<'_>],
         timeout: Duration,
-    ) -> Vec<Result<Vec<u8>, ApiError>> {
+    ) -> Vec<Result<Vec<u8>, RequestError>> {
         let (clock, mut leaders) = (self.hub.env.clock(), Leaders::default());
         let watches = self.watches_leaders(kind);
         if watches {
@@ -184,7 +184,7 @@ impl Api {
                 is_replaced = answer.is_none() && leaders.take_replaced(self).is_any();
             }
             answers.push(answer.map(|reply| reply.payload).ok_or_else(|| match is_replaced {
-                true => ApiError::no_leader(),
+                true => RequestError::no_leader(),
                 false => timed_out(timeout, kind, &String::from_utf8_lossy(&question.subject)),
             }));
         }

@@ -12,7 +12,7 @@ mod error;
 mod stores;
 
 pub(super) use asking::{LOOK_INTERVAL, Question};
-pub(super) use error::{ApiError, unless};
+pub(super) use error::{RequestError, unless};
 pub(super) use stores::{Stored, Then};
 
 use super::hand_over::HandOvers;
@@ -22,6 +22,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::base::text::{go_duration, parse_u64};
 use crate::broker::{Account, Arrival, Endpoint, Hears, Hub, Post, Posts, Requester, service};
+use crate::model::api::{DeleteRequest, GetRequest, Outcome, PurgeRequest, errors};
 use crate::wire::headers;
 use crate::wire::mqtt::domain;
 use crate::wire::mqtt::topic::RESERVED;
@@ -132,30 +133,13 @@ fn base64<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error
     BASE64.decode(text.as_bytes()).map_err(serde::de::Error::custom)
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Failure {
-    error: Option<Problem>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Problem {
-    err_code: u32,
-    description: String,
-}
-
-/// The body of a `STREAM.MSG.GET` request.
-#[derive(Clone, Debug, Default, Serialize)]
+/// Selects the message of a get.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Get<'a> {
-    #[serde(skip_serializing_if = "json::is_zero")]
     pub(super) seq: u64,
-    #[serde(skip_serializing_if = "json::is_zero")]
     pub(super) last_by_subj: &'a str,
-    #[serde(skip_serializing_if = "json::is_zero")]
     pub(super) next_by_subj: &'a str,
     /// Whether a leader may answer without a quorum, although it may have been replaced unawares.
-    #[serde(skip)]
     pub(super) may_be_stale: bool,
 }
 
@@ -321,12 +305,12 @@ impl Api {
         &self,
         operation: &'static str,
         names: &[&str],
-    ) -> Result<String, ApiError> {
+    ) -> Result<String, RequestError> {
         names.iter().try_fold(format!("{}{operation}", self.prefix), |subject, name| match is_name(
             name,
         ) {
             true => Ok(format!("{subject}.{name}")),
-            false => Err(ApiError::Name((*name).to_owned())),
+            false => Err(RequestError::Name((*name).to_owned())),
         })
     }
 
@@ -337,7 +321,7 @@ impl Api {
         operation: &'static str,
         names: &[&str],
         body: &impl Serialize,
-    ) -> Result<T, ApiError> {
+    ) -> Result<T, RequestError> {
         let (subject, body) = (self.subject(operation, names)?, encode(body));
         read(&self.ask_until(self.repeats(kind), kind, &subject, b"", &body).await?)
     }
@@ -349,7 +333,7 @@ impl Api {
         operation: &'static str,
         names: &[&str],
         body: &impl Serialize,
-    ) -> Result<(), ApiError> {
+    ) -> Result<(), RequestError> {
         let (subject, body) = (self.subject(operation, names)?, encode(body));
         self.ask_until(self.brief_repeats(), kind, &subject, b"", &body).await.map(drop)
     }
@@ -380,7 +364,7 @@ impl Api {
         subject: &str,
         headers: &[u8],
         payload: &[u8],
-    ) -> Result<u64, ApiError> {
+    ) -> Result<u64, RequestError> {
         let repeats = self.repeats(kind::STORE);
         sequence(&self.ask_until(repeats, kind::STORE, subject, headers, payload).await?)
     }
@@ -392,18 +376,18 @@ impl Api {
         subject: &str,
         headers: &[u8],
         payload: &[u8],
-    ) -> Result<u64, ApiError> {
+    ) -> Result<u64, RequestError> {
         sequence(&self.ask(kind, about, subject, headers, payload).await?)
     }
 
     /// Stores the copies of messages in this order, without a wait before and without a repeat.
-    pub(super) async fn put_all(&self, copies: &[&Question<'_>]) -> Vec<Result<u64, ApiError>> {
+    pub(super) async fn put_all(&self, copies: &[&Question<'_>]) -> Vec<Result<u64, RequestError>> {
         let answers = self.ask_all((kind::STORE, ""), copies, self.timeout).await;
         answers.into_iter().map(|answer| sequence(&answer?)).collect()
     }
 
     /// Fetches the message that `which` selects from a stream.
-    pub(super) async fn get(&self, stream: &str, which: Get<'_>) -> Result<Message, ApiError> {
+    pub(super) async fn get(&self, stream: &str, which: Get<'_>) -> Result<Message, RequestError> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct Got {
@@ -413,17 +397,20 @@ impl Api {
         if !which.may_be_stale {
             headers::append(&mut block, headers::READ_QUORUM, b"true");
         }
-        let (repeats, body) = (self.repeats(kind::GET), encode(&which));
+        let request = GetRequest {
+            seq: which.seq,
+            last_by_subj: which.last_by_subj.to_owned(),
+            next_by_subj: which.next_by_subj.to_owned(),
+            ..GetRequest::default()
+        };
+        let (repeats, body) = (self.repeats(kind::GET), encode(&request));
         let got: Got = read(&self.ask_until(repeats, kind::GET, &subject, &block, &body).await?)?;
-        let none = || "no message found".to_owned();
         // An account can forge answers, by a mapping. Walks along a stream must end all the same.
         let is_asked = |message: &Message| message.seq >= which.seq && message.seq < u64::MAX;
-        got.message
-            .filter(is_asked)
-            .ok_or_else(|| ApiError::Refused { code: ApiError::NO_MESSAGE, description: none() })
+        got.message.filter(is_asked).ok_or(RequestError::Refused(errors::NO_MESSAGE_FOUND))
     }
 
-    pub(super) async fn state(&self, stream: &str) -> Result<StreamState, ApiError> {
+    pub(super) async fn state(&self, stream: &str) -> Result<StreamState, RequestError> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct Info {
@@ -434,8 +421,8 @@ impl Api {
     }
 
     /// Deletes a message if it is there.
-    pub(super) async fn delete(&self, stream: &str, seq: u64) -> Result<(), ApiError> {
-        let deletion = Deletion::of(seq);
+    pub(super) async fn delete(&self, stream: &str, seq: u64) -> Result<(), RequestError> {
+        let deletion = DeleteRequest { seq, no_erase: true };
         match self.request::<Nothing>(kind::DELETE, "STREAM.MSG.DELETE", &[stream], &deletion).await
         {
             Err(e) if !e.is_deleted() => Err(e),
@@ -449,9 +436,9 @@ impl Api {
         stream: &str,
         filter: &str,
         below: u64,
-    ) -> Result<(), ApiError> {
+    ) -> Result<(), RequestError> {
         const PURGE: &str = "STREAM.PURGE";
-        let request = serde_json::json!({ "filter": filter, "seq": below });
+        let request = PurgeRequest { seq: below, filter: filter.to_owned(), keep: 0 };
         match below {
             0 => self.delete_by_name(kind::DELETE, PURGE, &[stream], &request).await,
             _ => self.request::<Nothing>(kind::DELETE, PURGE, &[stream], &request).await.map(drop),
@@ -460,7 +447,7 @@ impl Api {
 
     /// Deletes a message without waiting for the answer.
     pub(super) fn delete_only(&self, stream: &str, seq: u64) {
-        self.request_only("STREAM.MSG.DELETE", &[stream], &Deletion::of(seq));
+        self.request_only("STREAM.MSG.DELETE", &[stream], &DeleteRequest { seq, no_erase: true });
     }
 
     /// Posts a message to a stream without requesting an ack.
@@ -475,8 +462,8 @@ impl Api {
     }
 }
 
-pub(super) fn timed_out(after: Duration, kind: &'static str, subject: &str) -> ApiError {
-    ApiError::Timeout { after: go_duration(after), kind, subject: subject.to_owned() }
+pub(super) fn timed_out(after: Duration, kind: &'static str, subject: &str) -> RequestError {
+    RequestError::Timeout { after: go_duration(after), kind, subject: subject.to_owned() }
 }
 
 /// Encodes a request body; `()` gives an empty one.
@@ -488,25 +475,13 @@ fn encode(body: &impl Serialize) -> Vec<u8> {
     text
 }
 
-#[derive(Serialize)]
-struct Deletion {
-    seq: u64,
-    no_erase: bool,
-}
-
-impl Deletion {
-    fn of(seq: u64) -> Self {
-        Self { seq, no_erase: true }
-    }
-}
-
 /// A response whose fields are ignored.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Nothing {}
 
 /// The sequence in a stream's ack. Skips decoding for a plain ack, the common case.
-fn sequence(answer: &[u8]) -> Result<u64, ApiError> {
+fn sequence(answer: &[u8]) -> Result<u64, RequestError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Put {
@@ -523,16 +498,13 @@ fn sequence(answer: &[u8]) -> Result<u64, ApiError> {
 }
 
 /// Decodes an answer that is no error.
-fn read<T: DeserializeOwned + Default>(answer: &[u8]) -> Result<T, ApiError> {
-    Decoder::default().decode(answer).map_err(|e| ApiError::Answer(format!("invalid JSON: {e}")))
+fn read<T: DeserializeOwned + Default>(answer: &[u8]) -> Result<T, RequestError> {
+    Decoder::default()
+        .decode(answer)
+        .map_err(|e| RequestError::Answer(format!("invalid JSON: {e}")))
 }
 
 /// The error in an answer, if it has one.
-pub(super) fn check(answer: &[u8]) -> Result<(), ApiError> {
-    match read::<Failure>(answer)?.error {
-        Some(Problem { err_code: code, description }) => {
-            Err(ApiError::Refused { code, description })
-        }
-        None => Ok(()),
-    }
+pub(super) fn check(answer: &[u8]) -> Result<(), RequestError> {
+    read::<Outcome>(answer)?.error.map_or(Ok(()), |error| Err(RequestError::Refused(error)))
 }

@@ -1,7 +1,7 @@
 //! The writes of a client's messages, whose answers its reader waits for.
 
 use super::asking::LOOK_INTERVAL;
-use super::{Api, ApiError, kind, sequence, timed_out};
+use super::{Api, RequestError, kind, sequence, timed_out};
 use crate::base::long_step;
 use crate::broker::{Arrival, CloseReason, Posts};
 use crate::mqtt::delivery::receiver::{Kept, Receiver};
@@ -178,7 +178,7 @@ impl Api {
         &self,
         client: &Arc<Receiver>,
         mut copies: Option<&mut Unanswered>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<(), RequestError> {
         let (timeout, interval) = match copies {
             Some(_) => (self.failover_max(), LOOK_INTERVAL),
             None => (self.timeout, self.timeout),

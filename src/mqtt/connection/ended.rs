@@ -2,7 +2,7 @@
 
 use super::Connection;
 use crate::broker::CloseReason;
-use crate::mqtt::api::ApiError;
+use crate::mqtt::api::RequestError;
 use crate::mqtt::session::Unsaved;
 use crate::wire::mqtt::{Malformed, Property, Reason, Version, answer};
 use std::task::{Poll, ready};
@@ -48,8 +48,8 @@ impl From<String> for Ended {
     }
 }
 
-impl From<ApiError> for Ended {
-    fn from(problem: ApiError) -> Self {
+impl From<RequestError> for Ended {
+    fn from(problem: RequestError) -> Self {
         problem.to_string().into()
     }
 }

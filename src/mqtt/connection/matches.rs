@@ -7,7 +7,7 @@ use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::base::sorted::Sort as _;
 use crate::conn::client::Client;
-use crate::mqtt::api::{ApiError, Message};
+use crate::mqtt::api::{Message, RequestError};
 use crate::mqtt::delivery::writer::Outgoing;
 use crate::mqtt::extras::Extras;
 use crate::mqtt::retained::{Entry, Retained};
@@ -90,7 +90,7 @@ pub(super) struct Matches {
     /// For each pattern, positions in `found` in the order of their subjects.
     lists: VecDeque<Vec<usize>>,
     /// Why the loading has stopped, if JetStream is not available.
-    pub(super) failure: Option<ApiError>,
+    pub(super) failure: Option<RequestError>,
 }
 
 impl Matches {
@@ -237,7 +237,7 @@ pub(super) async fn load(
     seq: u64,
     client: &Client,
     caches: bool,
-) -> Result<Option<Loaded>, ApiError> {
+) -> Result<Option<Loaded>, RequestError> {
     if topic::from_subject(of).is_none() {
         return Ok(None);
     }

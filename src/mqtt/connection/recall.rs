@@ -12,7 +12,9 @@ use super::subscribe::Asked;
 use crate::base::limits::POSTS_MAX;
 use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
-use crate::mqtt::api::{Api, ApiError, Get, kind};
+use crate::model::SequencePair;
+use crate::model::api::errors;
+use crate::mqtt::api::{Api, Get, RequestError, kind};
 use crate::mqtt::consumers::Durable;
 use crate::mqtt::delivery::outbox::{Progress, Source};
 use crate::mqtt::delivery::receiver::Link;
@@ -39,8 +41,8 @@ const BACKLOG_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Info {
-    delivered: Position,
-    ack_floor: Position,
+    delivered: SequencePair,
+    ack_floor: SequencePair,
     num_ack_pending: usize,
     num_pending: u64,
     cluster: Option<Cluster>,
@@ -61,13 +63,6 @@ struct Follower {
     pending: bool,
     /// Nanoseconds since its leader heard it; 0 if that never happened.
     active: i64,
-}
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(default)]
-struct Position {
-    consumer_seq: u64,
-    stream_seq: u64,
 }
 
 /// Whether a recall still has time.
@@ -187,7 +182,7 @@ impl Connection {
 
     /// Fails if JetStream is unavailable. What a leader with a quorum does not repeat in any round is
     /// taken to be gone, or its client could never connect again.
-    async fn recall_in_rounds(&self, link: &Link, scope: Scope) -> Result<(), ApiError> {
+    async fn recall_in_rounds(&self, link: &Link, scope: Scope) -> Result<(), RequestError> {
         let (clock, endpoint) = (self.inner.who.hub.env.clock(), &self.client.endpoint);
         let mut consumers = consumers_in(link, scope);
         for wait in ROUNDS_MS.map(Duration::from_millis) {
@@ -222,14 +217,14 @@ impl Connection {
         stream: &'static str,
         config: Box<Durable>,
         may_wait: MayWait<'_>,
-    ) -> Result<Option<Pending>, ApiError> {
+    ) -> Result<Option<Pending>, RequestError> {
         let (api, name) = (&sessions.api, &*config.durable_name);
         let lost = session.lock().outbox.lost(name);
         let info = match scope {
             Scope::All => info_after_backlog(api, stream, &config, may_wait).await,
             Scope::Lost => info_of_leader(api, &[stream, name], may_wait).await,
         };
-        if scope == Scope::All && info.as_ref().is_err_and(|e| e.is(ApiError::NO_CONSUMER)) {
+        if scope == Scope::All && info.as_ref().is_err_and(|e| e.is(&errors::CONSUMER_NOT_FOUND)) {
             self.restore_consumer(api, stream, &config).await;
         }
         let info = match info {
@@ -256,7 +251,7 @@ impl Connection {
         Link { sessions, session }: &Link,
         consumers: &[Pending],
         may_wait: MayWait<'_>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<(), RequestError> {
         let api = &sessions.api;
         let (mut progress, mut posts, mut expected) =
             (session.lock().outbox.progress(), Posts::default(), 0);
@@ -312,7 +307,7 @@ async fn info_after_backlog(
     stream: &str,
     config: &Durable,
     may_wait: MayWait<'_>,
-) -> Result<Info, ApiError> {
+) -> Result<Info, RequestError> {
     let mut pause = BACKLOG_PAUSES.0;
     loop {
         let info = info_of_leader(api, &[stream, &config.durable_name], may_wait).await?;
@@ -331,13 +326,13 @@ async fn info_of_leader(
     api: &Api,
     names: &[&str],
     may_wait: MayWait<'_>,
-) -> Result<Info, ApiError> {
+) -> Result<Info, RequestError> {
     loop {
         match api.request::<Info>(kind::CONSUMER_INFO, "CONSUMER.INFO", names, &()).await {
             Ok(info) if info.cluster.as_ref().is_none_or(Cluster::is_led) => return Ok(info),
             Err(problem) if !problem.is_temporary() || !may_wait() => return Err(problem),
             // Without a leader, the figures say nothing.
-            Ok(_) if !may_wait() => return Err(ApiError::no_leader()),
+            Ok(_) if !may_wait() => return Err(RequestError::no_leader()),
             _ => api.hub.env.clock().sleep(ELECTION_PAUSE).await,
         }
     }
@@ -366,7 +361,7 @@ impl Pending {
         progress: Progress,
         missing: usize,
         may_wait: MayWait<'_>,
-    ) -> Result<Vec<u64>, ApiError> {
+    ) -> Result<Vec<u64>, RequestError> {
         let Progress { mut present, absent } = progress;
         if missing == 0 || absent.len() == missing {
             return Ok(if missing == 0 { Vec::new() } else { absent });

@@ -10,7 +10,8 @@ use crate::base::limits::MQTT_CONSUMERS_MAX;
 use crate::broker::Posts;
 use crate::broker::sub::listed_queue;
 use crate::model::ConsumerConfig;
-use crate::mqtt::api::{Api, ApiError, kind};
+use crate::model::api::errors;
+use crate::mqtt::api::{Api, RequestError, kind};
 use crate::mqtt::consumers::Durable;
 use crate::mqtt::delivery::receiver::Link;
 use crate::mqtt::delivery::{Route, Way};
@@ -130,12 +131,12 @@ impl Connection {
     }
 
     /// Logs the problem. The reason is [`Reason::UNSPECIFIED`] if another try may succeed.
-    fn lacks_consumer(&self, purpose: &str, problem: &ApiError) -> Reason {
+    fn lacks_consumer(&self, purpose: &str, problem: &RequestError) -> Reason {
         self.inner
             .who
             .client
             .log_error(&format!("Unable to add JetStream consumer for {purpose}: err={problem}"));
-        if matches!(problem, ApiError::Refused { .. }) && !problem.is_temporary() {
+        if matches!(problem, RequestError::Refused(_)) && !problem.is_temporary() {
             Reason::QUOTA
         } else {
             Reason::UNSPECIFIED
@@ -208,7 +209,7 @@ impl Connection {
         let names = [MESSAGES.0, name];
         let left = api.request::<Left>(kind::CONSUMER_INFO, "CONSUMER.INFO", &names, &()).await;
         let is_empty =
-            left.map_or_else(|e| e.is(ApiError::NO_CONSUMER), |left| left == Left::default());
+            left.map_or_else(|e| e.is(&errors::CONSUMER_NOT_FOUND), |left| left == Left::default());
         if !is_empty {
             return self.consume(link, subject, sid, terms).await;
         }

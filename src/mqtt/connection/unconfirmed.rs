@@ -9,8 +9,9 @@ use super::publish::{Cause, Message};
 use crate::base::text::quote;
 use crate::base::{Mono, Rng};
 use crate::broker::{Acknowledger, Matched, Post, Posts};
+use crate::model::api::errors;
 use crate::model::short_hash;
-use crate::mqtt::api::{ApiError, LOOK_INTERVAL, kind, timed_out};
+use crate::mqtt::api::{LOOK_INTERVAL, RequestError, kind, timed_out};
 use crate::mqtt::delivery::receiver::Link;
 use crate::mqtt::hand_over::{Leader, subscriptions};
 use crate::mqtt::names::mark_once;
@@ -195,7 +196,7 @@ impl Connection {
                     }
                 }
                 Some(Err(problem)) if problem.asks_to_wait() => {
-                    if has_rate_limit && problem.is(ApiError::TOO_MANY_REQUESTS) {
+                    if has_rate_limit && problem.is(&errors::STREAM_TOO_MANY_REQUESTS) {
                         since = clock.now();
                     } else if is_late {
                         return Err(problem.into());
@@ -263,7 +264,7 @@ impl Connection {
     /// Handles a message that its stream refuses for good. MQTT 3.1.1 has no packet to say so, and its
     /// client gets a plain ack, or it would reconnect and repeat the message without end.
     #[cold]
-    fn note_refusal(&mut self, sessions: &Sessions, sent: &Sent, problem: &ApiError) {
+    fn note_refusal(&mut self, sessions: &Sessions, sent: &Sent, problem: &RequestError) {
         let (stream, subject) = (sent.destination.stream.stream.as_bytes(), quote(&sent.subject));
         let text =
             format!("Stream {} has refused a message to {subject}: {problem}", quote(stream));

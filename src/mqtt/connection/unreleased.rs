@@ -11,8 +11,9 @@ use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
 use crate::base::sorted::SortedSet;
 use crate::broker::CloseReason;
+use crate::model::api::errors;
 use crate::mqtt::all;
-use crate::mqtt::api::{self, ApiError, Get, Stored, Then, unless};
+use crate::mqtt::api::{self, Get, RequestError, Stored, Then, unless};
 use crate::mqtt::delivery::receiver::{Kept, Link};
 use crate::mqtt::extras::Extras;
 use crate::mqtt::names::{
@@ -200,7 +201,9 @@ impl Connection {
         for identifier in displaced {
             let subject = session.unreleased_subject(identifier);
             let last = Get { last_by_subj: &subject, ..Get::default() };
-            if let Some(found) = unless(api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE)? {
+            if let Some(found) =
+                unless(api.get(UNRELEASED.0, last).await, &errors::NO_MESSAGE_FOUND)?
+            {
                 let writers = marked_connection(&found.hdrs).zip(all.connection);
                 // The client may have moved unnoticed, and released that message by its sequence.
                 if writers.is_some_and(|(writer, own)| writer > own) {
@@ -260,7 +263,8 @@ impl Connection {
         let answer = Ack::new(kind::PUBCOMP, identifier);
         let subject = session.unreleased_subject(identifier);
         let last = Get { last_by_subj: &subject, ..Get::default() };
-        let mut kept = unless(sessions.api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE)?;
+        let mut kept =
+            unless(sessions.api.get(UNRELEASED.0, last).await, &errors::NO_MESSAGE_FOUND)?;
         self.unreleased.get_or_insert_with(|| Unreleased::new(&link)).forget(identifier);
         let writer = kept.as_ref().and_then(|kept| marked_connection(&kept.hdrs));
         let is_late = writer.is_some_and(|it| session.lock().repeats.is_late(identifier, it));
@@ -344,7 +348,7 @@ async fn save_repeats(link: &Link, all: &Unreleased, released: &[(u16, u64)]) ->
 }
 
 /// Removes messages from the stream: with one purge if they are the session's oldest.
-async fn remove(link: &Link, rest: &mut Unreleased, seqs: Vec<u64>) -> Result<(), ApiError> {
+async fn remove(link: &Link, rest: &mut Unreleased, seqs: Vec<u64>) -> Result<(), RequestError> {
     let (api, filter) = (&link.sessions.api, link.session.unreleased_subject("*"));
     let (first, last) =
         (seqs.iter().copied().min().unwrap_or(0), seqs.iter().copied().max().unwrap_or(0));

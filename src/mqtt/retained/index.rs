@@ -13,7 +13,8 @@ use crate::base::limits::MQTT_INDEX_SLACK;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::broker::Arrival;
-use crate::mqtt::api::{Api, ApiError, Get, Message, unless};
+use crate::model::api::errors;
+use crate::mqtt::api::{Api, Get, Message, RequestError, unless};
 use crate::mqtt::names::{DELIVER, Delivered, RETAINED};
 use crate::mqtt::{all, streams, wall_ms};
 use std::ops::ControlFlow;
@@ -55,7 +56,7 @@ impl Index {
     }
 
     /// Creates the consumer, which delivers all retained messages.
-    pub(crate) async fn start(&self, api: &Api) -> Result<(), ApiError> {
+    pub(crate) async fn start(&self, api: &Api) -> Result<(), RequestError> {
         let consumer = self.position.lock().consumer.clone();
         if streams::read_retained(api, &consumer, &self.inbox).await? == 0 {
             self.complete();
@@ -88,7 +89,7 @@ impl Index {
         &self,
         api: &Api,
         is_standalone: bool,
-    ) -> Result<(), ApiError> {
+    ) -> Result<(), RequestError> {
         let clock = api.hub.env.clock();
         let stored = self.backlog.await_stored(clock).await;
         let catch_up = async || match self.catch_up(api).await {
@@ -107,7 +108,7 @@ impl Index {
     }
 
     /// Fetches the messages that the index lacks, up to the stream's present end.
-    async fn catch_up(&self, api: &Api) -> Result<(), ApiError> {
+    async fn catch_up(&self, api: &Api) -> Result<(), RequestError> {
         let (all, mut end, mut last, mut rewinds) = (format!("{}>", RETAINED.1), None, 0, 0);
         loop {
             let (from, known_end) = {
@@ -121,7 +122,7 @@ impl Index {
                 return Ok(());
             }
             let next = Get { seq: from.saturating_add(1), next_by_subj: &all, ..Get::default() };
-            let found = unless(api.get(RETAINED.0, next).await, ApiError::NO_MESSAGE)?;
+            let found = unless(api.get(RETAINED.0, next).await, &errors::NO_MESSAGE_FOUND)?;
             let Some(message) = found.filter(|message| message.seq > from) else {
                 // The deliveries that were left out are no longer in the stream.
                 self.fetched(api, (from, known_end), None);
@@ -276,16 +277,16 @@ impl Index {
         api: &Api,
         subject: &[u8],
         seq: u64,
-    ) -> Result<Option<Message>, ApiError> {
+    ) -> Result<Option<Message>, RequestError> {
         let stored = format!("{}{}", RETAINED.1, String::from_utf8_lossy(subject));
         let last = Get { last_by_subj: &stored, ..Get::default() };
         // The index is current, so only an answer that is behind it needs a quorum.
         let mut found = api.get(RETAINED.0, Get { may_be_stale: true, ..last }).await;
-        if found.as_ref().map_or_else(|e| e.is(ApiError::NO_MESSAGE), |it| it.seq < seq) {
+        if found.as_ref().map_or_else(|e| e.is(&errors::NO_MESSAGE_FOUND), |it| it.seq < seq) {
             found = api.get(RETAINED.0, last).await;
         }
         let message = found.inspect_err(|e| {
-            if e.is(ApiError::NO_MESSAGE) {
+            if e.is(&errors::NO_MESSAGE_FOUND) {
                 self.subjects.lock().remove(subject, seq);
             }
         })?;

@@ -9,7 +9,7 @@ use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedSet;
 use crate::broker::CloseReason;
-use crate::mqtt::api::ApiError;
+use crate::mqtt::api::RequestError;
 use crate::mqtt::delivery::receiver::Receiver;
 use crate::mqtt::names::MESSAGES;
 use crate::mqtt::{AT_ONCE, all, consumers, shared, wall_ms, will};
@@ -135,7 +135,7 @@ impl Sessions {
     }
 
     /// Publishes the will and ends the session, if they are due. Returns the time until either is.
-    async fn advance(&self, session: &Session) -> Result<Option<Duration>, ApiError> {
+    async fn advance(&self, session: &Session) -> Result<Option<Duration>, RequestError> {
         let now_ms = wall_ms(&self.api.hub);
         let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now_ms);
         let (is_over, will_is_due, claims) = {
@@ -168,7 +168,7 @@ impl Sessions {
         Ok(next.map(|at| Duration::from_millis(at.saturating_sub(now_ms).min(u32::MAX.into()))))
     }
 
-    async fn claim(&self, session: &Session) -> Result<(), ApiError> {
+    async fn claim(&self, session: &Session) -> Result<(), RequestError> {
         session.save_quietly(self).await.map_err(|unsaved| unsaved.cause)?;
         session.lock().is_unsaved = false;
         Ok(())

@@ -24,7 +24,7 @@ pub(super) mod table;
 pub(super) mod takeover;
 
 use super::Pace;
-use super::api::{Api, ApiError, Get, kind, unless};
+use super::api::{Api, Get, RequestError, kind, unless};
 use super::consumers::{self, Durable};
 use super::delivery::Routes;
 use super::delivery::outbox::Outbox;
@@ -38,6 +38,7 @@ use crate::base::json::{self, Decoder};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::base::small_map::SmallMap;
+use crate::model::api::errors;
 use crate::model::short_hash;
 use crate::wire::mqtt::connect::is_token;
 pub(super) use record::Memberships;
@@ -122,7 +123,7 @@ pub(super) enum Unusable {
 pub(super) struct Unsaved {
     id: String,
     seq: u64,
-    pub(super) cause: ApiError,
+    pub(super) cause: RequestError,
 }
 
 /// Decodes the record with this sequence.
@@ -219,14 +220,16 @@ impl Session {
             }
             // The lost write may have taken effect, and so may one of another server.
             let last = Get { last_by_subj: &subject, ..Get::default() };
-            match unless(api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE).map_err(unsaved)? {
+            match unless(api.get(SESSIONS.0, last).await, &errors::NO_MESSAGE_FOUND)
+                .map_err(unsaved)?
+            {
                 Some(last) if last.seq != seq && last.data == record => {
                     if about.0 == kind::STORE_SESSION {
                         sessions.announce(&self.hash, last.seq);
                     }
                     break last.seq;
                 }
-                Some(last) if last.seq != seq => return Err(unsaved(ApiError::conflict())),
+                Some(last) if last.seq != seq => return Err(unsaved(RequestError::conflict())),
                 _ => {}
             }
         };

@@ -6,7 +6,8 @@ use super::{Session, read_record};
 use crate::base::limits::MQTT_ADOPTED_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
-use crate::mqtt::api::{ApiError, Get, unless};
+use crate::model::api::errors;
+use crate::mqtt::api::{Get, RequestError, unless};
 use crate::mqtt::names::{SESSIONS, is_name};
 use crate::mqtt::{Pace, all, shared, wall_ms};
 use crate::wire::mqtt::connect::is_client_id;
@@ -129,7 +130,7 @@ impl Sessions {
     }
 
     /// A search can take long, and must stop taking the clients of a server that is back.
-    async fn search_and_check(self: &Arc<Self>) -> Result<(), ApiError> {
+    async fn search_and_check(self: &Arc<Self>) -> Result<(), RequestError> {
         let ended = Notify::new();
         let search = async {
             let outcome = self.search().await;
@@ -179,12 +180,13 @@ impl Sessions {
     }
 
     /// Reads all records, and adopts the orphans. Then checks the members of shared subscriptions.
-    async fn search(self: &Arc<Self>) -> Result<(), ApiError> {
+    async fn search(self: &Arc<Self>) -> Result<(), RequestError> {
         let (all, mut seq, mut pace) =
             (self.subject("*"), 0_u64, Pace::new(self.api.hub.env.clock()));
         loop {
             let next = Get { seq: seq.saturating_add(1), next_by_subj: &all, ..Get::default() };
-            let Some(stored) = unless(self.api.get(SESSIONS.0, next).await, ApiError::NO_MESSAGE)?
+            let Some(stored) =
+                unless(self.api.get(SESSIONS.0, next).await, &errors::NO_MESSAGE_FOUND)?
             else {
                 return shared::sweep(self).await;
             };
@@ -248,7 +250,7 @@ impl Sessions {
         loop {
             match session.save(self).await {
                 Err(unsaved) if unsaved.cause.is_temporary() => {}
-                Err(unsaved) if unsaved.cause.is(ApiError::WRITE_IN_FLIGHT) => {}
+                Err(unsaved) if unsaved.cause.is(&errors::STREAM_WRONG_LAST_SEQUENCE_CONSTANT) => {}
                 saved => return saved.is_ok(),
             }
             self.api.hub.env.clock().sleep(WRITE_PAUSE).await;

@@ -15,8 +15,9 @@ use crate::broker::{
     Account, Arrival, CloseReason, Hears, Keeper, Posts, Service, Subscription, service,
 };
 use crate::conn::context::Context;
+use crate::model::api::errors;
 use crate::model::short_hash;
-use crate::mqtt::api::{Api, ApiError, Get, OURS, is_reply_of, kind, unless};
+use crate::mqtt::api::{Api, Get, OURS, is_reply_of, kind, unless};
 use crate::mqtt::connection::ended::Ended;
 use crate::mqtt::connection::publish::Message;
 use crate::mqtt::consumers::DELETE;
@@ -306,7 +307,7 @@ impl Sessions {
         }
         let subject = self.subject(&hash);
         let last = Get { last_by_subj: &subject, ..Get::default() };
-        let stored = unless(self.api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE)
+        let stored = unless(self.api.get(SESSIONS.0, last).await, &errors::NO_MESSAGE_FOUND)
             .map_err(|e| Unusable::Record(format!("loading session record: {e}")))?;
         let Some(stored) = stored else { return Ok(None) };
         let record = read_record(stored.seq, &stored.data)?;

@@ -3,13 +3,13 @@
 use super::ClusterApi;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::api::Call;
-use crate::jetstream::api::consumers::CreateConsumerRequest;
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::assignment::{Assigned, ConsumerAssignment, consumer_replicas};
 use crate::jetstream::plan::consumer_config::{self, Plan, Setting};
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::table::{Change, Table};
+use crate::model::api::CreateConsumerRequest;
 use crate::model::{ConsumerConfig, RetentionPolicy, StreamConfig, Time};
 use std::sync::Arc;
 

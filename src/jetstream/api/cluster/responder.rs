@@ -1,7 +1,6 @@
 //! Picks the server that handles a request. Every server gets it, and decides for itself.
 
 use super::ClusterApi;
-use crate::jetstream::api::consumers::CreateConsumerRequest;
 use crate::jetstream::api::replay::letters_stream;
 use crate::jetstream::api::{Call, Outcome, PREFIX, Place, Role, topic};
 use crate::jetstream::consumer::StreamExt;
@@ -11,6 +10,7 @@ use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::table::Table;
 use crate::model::Time;
+use crate::model::api::CreateConsumerRequest;
 
 impl ClusterApi {
     /// Why this server handles a request.

@@ -3,11 +3,13 @@
 use crate::base::duration::GoDuration;
 use crate::base::json;
 use crate::base::sorted::SortedMap;
+use crate::model::api::CreateConsumerRequest;
+use crate::model::api::errors::ApiError;
 use crate::model::{
     AckPolicy, ConsumerConfig, DeliverPolicy, SequencePair, StreamConfig, StreamSource, Time,
     short_hash,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::HashMap;
 
 /// The consumer's heartbeat interval.
@@ -99,29 +101,14 @@ pub struct ConsumerRequest {
     pub deliver_subject: String,
 }
 
-#[derive(Serialize)]
-struct CreateConsumer<'a> {
-    stream_name: &'a str,
-    config: &'a ConsumerConfig,
-    action: &'a str,
-}
-
 /// The fields of the API's response that matter here.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Answer {
-    pub error: Option<Refusal>,
+    pub error: Option<ApiError>,
     pub config: Option<ConsumerConfig>,
     pub delivered: SequencePair,
     pub num_pending: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Refusal {
-    pub code: u16,
-    pub err_code: u16,
-    pub description: String,
 }
 
 impl Requester<'_> {
@@ -244,11 +231,7 @@ impl Requester<'_> {
                 names
             }
         };
-        let payload = json::compact(&CreateConsumer {
-            stream_name: &source.name,
-            config: &config,
-            action: "",
-        });
+        let payload = json::compact(&CreateConsumerRequest::new(&source.name, config));
         ConsumerRequest { subject: reach(source, &request), payload, deliver_subject }
     }
 }

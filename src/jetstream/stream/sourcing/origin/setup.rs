@@ -9,9 +9,7 @@ use crate::jetstream::stream::sourcing::origin_version;
 use crate::jetstream::stream::sourcing::position::{
     HASH_BEFORE, LastStored, RESTORED_SEQUENCE, STREAM_IDENTITY, TIME_BEFORE, number,
 };
-use crate::jetstream::stream::sourcing::request::{
-    Answer, Features, Refusal, Requester, SILENCE, Start,
-};
+use crate::jetstream::stream::sourcing::request::{Answer, Features, Requester, SILENCE, Start};
 use crate::model::{AckPolicy, ConsumerConfig};
 use crate::wire::headers;
 use std::sync::Arc;
@@ -107,14 +105,14 @@ impl Origin {
         let answer: Result<Answer, _> = json::from_slice(arrival.payload);
         if state.phase == Phase::Releasing {
             let refusal = answer.ok().and_then(|answer| answer.error);
-            let problem = refusal.map(|e| format!("{} ({})", e.description, e.err_code));
+            let problem = refusal.as_ref().map(ApiError::to_string);
             return self.released(state, problem.as_deref());
         }
         let answer = match answer {
             Ok(answer) => answer,
             Err(e) => return self.refused(state, errors::invalid_json(e), now),
         };
-        if let Some(Refusal { code, err_code, description }) = answer.error {
+        if let Some(ApiError { code, err_code, description }) = answer.error {
             if err_code == errors::consumer_stream_identity_mismatch("").err_code {
                 return self.follow_successor(state, arrival, now);
             }
