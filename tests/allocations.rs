@@ -147,6 +147,7 @@ fn allocations_of_user(publish: &'static str, messages: u64) -> u64 {
         std::future::pending::<()>().await;
     });
     let pair = "HPUB $KV.B.key 30 30\r\nNATS/1.0\r\nNats-Rollup: sub\r\n\r\n\r\n\
+        PUB $KV.B.key _INBOX.0123456789012345678901.0123456789012345678901 0\r\n\r\n\
         PUB $JS.ACK.S.c.1.2.3.4.5 0\r\n\r\nPUB $JS.ACK._.hash.S.c.1.2.3.4.5 0\r\n\r\n";
     let connect = r#"CONNECT {"user":"u","pass":"u","verbose":false,"headers":true}"#;
     let text = format!("{connect}\r\n{}PING\r\n", pair.repeat(messages as usize));

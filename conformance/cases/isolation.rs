@@ -507,7 +507,6 @@ async fn js_of(server: &Server, user: &str) -> Js {
 async fn responses_obey_permissions(cx: Cx) {
     const GET: &str = "$JS.API.DIRECT.GET.S.s";
     let server = cx.server(&with_limited("alone")).await;
-    server.allow_errors("Publish Violation - Reply");
     let mut js = js_of(&server, "b").await;
     js.create("S", json!({"subjects": ["s", "stored"], "allow_direct": true})).await;
     js.publish("s", "", "").await;
@@ -526,21 +525,17 @@ async fn responses_obey_permissions(cx: Cx) {
         limited.send(format!("PUB {subject} {reply} 0\r\n\r\n")).await;
         if cx.on_upstream() {
             assert_eq!(watcher.read_msg().await.subject, reply);
-        } else {
-            let text = format!("Permissions Violation for Publish with Reply of {reply:?}");
-            limited.expect_err(&text).await;
-            // The connection hears why on a subject that it listens to.
-            if ["denied", "stored"].contains(&reply) {
-                let status = limited.read_msg().await.headers.unwrap_or_default();
-                assert!(status.starts_with("NATS/1.0 403 permission guard"), "{status}");
-            }
+        } else if ["denied", "stored"].contains(&reply) {
+            assert_eq!(limited.read_msg().await.subject, reply);
         }
     }
     limited.send("PUB $JS.API.INFO open.alias 0\r\n\r\n").await;
     if cx.on_upstream() {
         assert_eq!(watcher.read_msg().await.subject, "denied");
     } else {
-        limited.expect_err("Permissions Violation for Publish with Reply of \"open.alias\"").await;
+        // The API answers in order.
+        limited.send("PUB $JS.API.INFO denied 0\r\n\r\n").await;
+        assert_eq!(limited.read_msg().await.subject, "denied");
     }
     watcher.flush().await;
 }
@@ -587,9 +582,6 @@ async fn aim_acks(cx: &Cx, servers: &[&Server]) {
             assert_eq!(watcher.read_msg().await.payload, ack("S", *seq), "{subject} {headers}");
         }
         limited.raw.flush().await;
-        if !cx.on_upstream() {
-            server.log_line("the user has no permission for \"victim\"").await;
-        }
     }
 }
 

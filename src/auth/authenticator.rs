@@ -116,6 +116,18 @@ pub enum Who {
     Jwt(String),
 }
 
+impl Who {
+    /// A text that is the same for all connections of the user, on any server. Users without a name may
+    /// differ in their permissions, so they have none, and each connection stands alone.
+    pub(crate) fn lasting_name(&self) -> Option<String> {
+        match self {
+            Self::User(name) => Some(format!("user {name}")),
+            Self::Nkey(key) | Self::Jwt(key) => Some(format!("key {key}")),
+            Self::Anonymous | Self::Token => None,
+        }
+    }
+}
+
 /// The identity of a client, with its permissions.
 #[derive(Clone, Debug)]
 pub struct Identity {

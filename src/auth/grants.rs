@@ -172,7 +172,8 @@ impl Grants {
         self.has_inbox
     }
 
-    /// Whether they allow subscribing to `subject`. The second token is random, so only its client knows it.
+    /// Whether [`INBOX`] covers `subject`. The second token takes the user's mark, so it is no wildcard.
+    #[inline]
     pub(super) fn is_inbox(&self, subject: &[u8]) -> bool {
         let is_own = |rest| {
             !subject::has_empty_token(rest) && !matches!(subject::token_at(rest, 1), b"*" | b">")

@@ -2,7 +2,8 @@
 //!
 //! A denial takes precedence. A subscription with wildcards is allowed if an allowed subject covers
 //! it and no denied subject does. A denied subject may lie *within* it; delivery then filters its
-//! messages ([`Checker::needs_delivery_filter`]). Go: `client.go setPermissions canSubscribe
+//! messages ([`Checker::needs_delivery_filter`]). A subject with a user's path counts as the subject
+//! behind that. Go: `client.go setPermissions canSubscribe
 //! pubAllowed checkDenySub`.
 
 use super::grants::{self, Grants, is_grant};
@@ -13,7 +14,7 @@ use crate::base::tally::Held;
 use crate::base::text::quote;
 use crate::model::api::ApiRequest;
 use crate::wire::mqtt::topic::{CARRIERS, Carried, carried, stored_will};
-use crate::wire::{ack, subject};
+use crate::wire::{ack, mark, subject};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -57,6 +58,10 @@ pub struct Checker {
     grants: Option<Box<Grants>>,
     /// See [`Checker::has_private_inbox`].
     has_private_inbox: bool,
+    /// Whether an ordinary entry may allow subscribing to an inbox. This saves most requests a search.
+    lists_inboxes: bool,
+    /// The same for publishing.
+    publishes_to_inboxes: bool,
     /// The permissions as configured.
     listed: Permissions,
     /// Its part of an account's budget, if it counts against one.
@@ -78,9 +83,12 @@ impl Lists {
         const PREFIXES_MAX: usize = 3;
         let Some(deny) = &self.deny else { return false };
         for _ in 0..PREFIXES_MAX {
+            subject = mark::bare(subject);
             match carried(subject).or_else(|| subject::of_letter(subject).map(Carried::Of)) {
                 None => break,
-                Some(Carried::Of(own)) if !deny.matches_plain(own, Star::CoversRest) => {
+                Some(Carried::Of(own))
+                    if !deny.matches_plain(mark::bare(own), Star::CoversRest) =>
+                {
                     subject = own
                 }
                 Some(Carried::Of(_)) => return true,
@@ -100,6 +108,11 @@ impl Checker {
         let publish = permissions.publish.as_ref().unwrap_or(&none);
         let subscribe = permissions.subscribe.as_ref().unwrap_or(&none);
         let grants = compile_grants(publish, subscribe)?;
+        let names_inboxes = |entries: &[String]| {
+            let mut subjects = entries.iter().filter_map(|entry| entry.split_whitespace().next());
+            subjects.any(|subject| subject::collide(subject.as_bytes(), b"_INBOX.>"))
+        };
+        let publishes_to_inboxes = publish.allow.as_deref().is_none_or(names_inboxes);
         let publish = Lists {
             allow: match &publish.allow {
                 Some(allow) => {
@@ -136,6 +149,8 @@ impl Checker {
             has_private_inbox: !allow.is_empty()
                 && !allow.iter().any(|entry| entry.starts_with(['_', '>']))
                 && !grants.as_ref().is_some_and(Grants::has_inbox),
+            lists_inboxes: names_inboxes(allow),
+            publishes_to_inboxes,
             grants: grants.map(Box::new),
             listed: permissions.clone(),
         })
@@ -167,8 +182,23 @@ impl Checker {
         self.grants.as_deref()
     }
 
-    fn is_granted_inbox(&self, subject: &[u8]) -> bool {
+    /// Whether the user has `$CAN.inbox`.
+    #[inline]
+    pub(crate) fn has_inboxes(&self) -> bool {
+        self.grants().is_some_and(Grants::has_inbox)
+    }
+
+    /// Whether `subject` is an inbox that only `$CAN.inbox` allows, so that it needs the user's mark. No
+    /// other check counts that grant, since it gives no right to the subject as it is written.
+    #[inline]
+    pub(crate) fn has_inbox(&self, subject: &[u8]) -> bool {
         self.grants().is_some_and(|grants| grants.is_inbox(subject))
+            && !(self.lists_inboxes && self.is_listed(subject))
+    }
+
+    /// False if the user may publish to no inbox.
+    pub(crate) fn publishes_to_inboxes(&self) -> bool {
+        self.publishes_to_inboxes
     }
 
     /// Whether a `deny` for subscribing may name a subject of `filter`, or one whose copy it matches.
@@ -179,9 +209,9 @@ impl Checker {
         }
     }
 
-    /// Whether a subscription to `to` may get a consumer's delivery, which has the reply subject `ack` and
-    /// is stored under `subject`. This concerns the subscriptions where a user with grants can have
-    /// deliveries sent. On others they are an ordinary permission.
+    /// Whether a subscription to `to`, or the user's path, may get a consumer's delivery, which has the
+    /// reply subject `ack` and is stored under `subject`. This concerns the subscriptions where a user with
+    /// grants can have deliveries sent. On others they are an ordinary permission.
     pub(crate) fn may_get_delivery(&self, to: &[u8], ack: &[u8], subject: &[u8]) -> bool {
         let Some((_, stream, consumer)) = ack::names(ack) else { return true };
         let is_denied = self.subscribe.deny.is_some()
@@ -219,6 +249,7 @@ impl Checker {
 
     /// Whether publishing to `subject` is allowed, apart from responses to requests and from grants.
     pub fn can_publish(&self, subject: &[u8]) -> bool {
+        let subject = mark::bare(subject);
         let allowed = match &self.publish.allow {
             Some(allow) => allow.matches_plain(subject, Star::CoversToken),
             None => true,
@@ -245,7 +276,8 @@ impl Checker {
     /// Whether publishing to `subject` is explicitly denied. Some kinds of connections need certain
     /// subjects to work, and only this is checked for them.
     pub fn denies_publish(&self, subject: &[u8]) -> bool {
-        self.publish.deny.as_ref().is_some_and(|deny| deny.matches_plain(subject, Star::CoversRest))
+        let denies = |deny: &SubjectSet| deny.matches_plain(mark::bare(subject), Star::CoversRest);
+        self.publish.deny.as_ref().is_some_and(denies)
     }
 
     /// Whether `subject` is that of a denied one's copy for MQTT subscribers, or of its dead letter.
@@ -274,12 +306,14 @@ impl Checker {
 
     /// Whether the user may get messages on the literal `subject`, if only in a queue group.
     pub(crate) fn can_receive(&self, subject: &[u8]) -> bool {
-        let is_listed = |allow: &SubjectSet| {
+        self.is_listed(subject) && !self.denies_subscribe(subject, None)
+    }
+
+    fn is_listed(&self, subject: &[u8]) -> bool {
+        self.subscribe.allow.as_ref().is_none_or(|allow| {
             allow.matches_plain(subject, Star::CoversToken)
                 || allow.match_queue(subject, b"", Star::CoversToken) != QueueMatch::NoEntry
-                || self.is_granted_inbox(subject)
-        };
-        self.subscribe.allow.as_ref().is_none_or(is_listed) && !self.denies_subscribe(subject, None)
+        })
     }
 
     /// Whether its inboxes are among the subjects that it is listed for, since none of those has the
@@ -299,29 +333,10 @@ impl Checker {
         denials.any(|denied| subject::collide(denied.trim().as_bytes(), pattern))
     }
 
-    /// Whether a request to `to` can earn the user the right to publish to its reply subject.
-    pub fn may_respond_to(&self, to: &[u8]) -> bool {
-        // Entries for queue groups count, too.
-        let covers = |entry: &String| {
-            long_step::count(1);
-            entry.split_whitespace().next().is_some_and(|all| subject::matches(to, all.as_bytes()))
-        };
-        let mut allowed = self.listed.subscribe.iter().flat_map(|side| side.allow.iter().flatten());
-        self.responses.is_some()
-            && !self.denies_subscribe(to, None)
-            && (!self.lists_subscriptions() || allowed.any(covers) || self.is_granted_inbox(to))
-    }
-
-    /// Whether the user may only subscribe to the subjects of an `allow` list.
-    pub fn lists_subscriptions(&self) -> bool {
-        self.subscribe.allow.is_some()
-    }
-
     /// Whether subscribing to `subject` is allowed, as a member of `queue` if given.
     pub fn can_subscribe(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        let subject = mark::bare(subject);
         let allowed = match &self.subscribe.allow {
-            // Each request's reply subject comes this way.
-            Some(_) if queue.is_none() && self.is_granted_inbox(subject) => true,
             Some(allow) => {
                 let listed = |star| match queue {
                     Some(queue) => allow.match_queue(subject, queue, star),
@@ -332,10 +347,7 @@ impl Checker {
                     // Queue groups that are listed for a part of the subject restrict the whole
                     // subscription.
                     (QueueMatch::Unlisted, _) | (_, QueueMatch::Unlisted) => false,
-                    _ => {
-                        allow.matches_plain(subject, Star::CoversToken)
-                            || self.is_granted_inbox(subject)
-                    }
+                    _ => allow.matches_plain(subject, Star::CoversToken),
                 }
             }
             None => true,
@@ -346,6 +358,7 @@ impl Checker {
     /// Whether subscribing to `subject` is explicitly denied.
     pub fn denies_subscribe(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         self.subscribe.deny.as_ref().is_some_and(|deny| {
+            let subject = mark::bare(subject);
             deny.matches_plain(subject, Star::CoversRest)
                 || queue.is_some_and(|q| {
                     deny.match_queue(subject, q, Star::CoversRest) == QueueMatch::Listed

@@ -3,6 +3,7 @@
 use super::users::ResponsePermission;
 use crate::base::Mono;
 use crate::base::limits::TRACKED_REPLIES_BYTES;
+use crate::wire::mark;
 use hashbrown::HashMap;
 
 /// Number of recent reply subjects after which older ones are forgotten; see [`ReplyTracker`].
@@ -25,12 +26,14 @@ pub struct ReplyTracker {
 #[derive(Debug, Default)]
 struct Replies {
     by_subject: HashMap<Box<[u8]>, Reply>,
-    /// The sum of the subjects' lengths.
+    /// The sum of the lengths of the subjects and their paths.
     bytes: usize,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Reply {
+    /// The paths that came before the subject, which the client has not seen; mostly empty.
+    paths: Box<[u8]>,
     since: Mono,
     answers: i32,
 }
@@ -51,16 +54,25 @@ impl ReplyTracker {
     /// Only call it for subjects that the connection may not publish to otherwise.
     pub fn delivered(&mut self, reply: &[u8], now: Mono) {
         self.forget_stale(now);
-        self.older.remove(reply);
-        if self.recent.by_subject.insert(reply.into(), Reply { since: now, answers: 0 }).is_none() {
-            self.recent.bytes += reply.len();
-        }
+        let (paths, subject) = mark::split_paths(reply);
+        self.older.remove(subject);
+        let open = Reply { paths: paths.into(), since: now, answers: 0 };
+        let before = self.recent.by_subject.insert(subject.into(), open);
+        self.recent.bytes += reply.len();
+        self.recent.bytes -= before.map_or(0, |before| before.paths.len() + subject.len());
     }
 
-    /// Whether a response on `subject` is allowed now. Counts the response.
-    pub fn allow(&mut self, subject: &[u8], now: Mono) -> bool {
+    /// The paths that a response on `subject` must take, if it is allowed now. Counts the response.
+    pub fn allow(&mut self, subject: &[u8], now: Mono) -> Option<Box<[u8]>> {
         let permission = self.permission;
-        self.recent.answer(subject, permission, now) || self.older.answer(subject, permission, now)
+        (self.recent.answer(subject, permission, now))
+            .or_else(|| self.older.answer(subject, permission, now))
+    }
+
+    /// Like [`Self::allow`], but counts no response.
+    pub fn open(&self, subject: &[u8], now: Mono) -> Option<Box<[u8]>> {
+        let reply = self.recent.by_subject.get(subject).or(self.older.by_subject.get(subject))?;
+        (!reply.is_late(self.permission, now)).then(|| reply.paths.clone())
     }
 
     /// Whether [`Self::allow`] may permit a response to `subject`. This counts none.
@@ -81,23 +93,33 @@ impl ReplyTracker {
     }
 }
 
+impl Reply {
+    fn is_late(&self, permission: ResponsePermission, now: Mono) -> bool {
+        permission.expires.is_some_and(|after| now.since(self.since) > after)
+    }
+}
+
 impl Replies {
-    fn answer(&mut self, subject: &[u8], permission: ResponsePermission, now: Mono) -> bool {
-        let Some(reply) = self.by_subject.get_mut(subject) else { return false };
+    fn answer(
+        &mut self,
+        subject: &[u8],
+        permission: ResponsePermission,
+        now: Mono,
+    ) -> Option<Box<[u8]>> {
+        let reply = self.by_subject.get_mut(subject)?;
         reply.answers = reply.answers.saturating_add(1);
-        let late = permission.expires.is_some_and(|after| now.since(reply.since) > after);
+        let late = reply.is_late(permission, now);
         let left = if permission.max_msgs > 0 { permission.max_msgs - reply.answers } else { 1 };
+        let paths = (!late && left >= 0).then(|| reply.paths.clone());
         if late || left <= 0 {
             self.remove(subject);
         }
-        !late && left >= 0
+        paths
     }
 
     fn remove(&mut self, subject: &[u8]) {
-        if self.by_subject.remove(subject).is_none() {
-            return;
-        }
-        self.bytes -= subject.len();
+        let Some(reply) = self.by_subject.remove(subject) else { return };
+        self.bytes -= reply.paths.len() + subject.len();
         if self.by_subject.len() < self.by_subject.capacity() / 8 {
             self.by_subject.shrink_to(self.by_subject.len() * 2);
         }
@@ -110,6 +132,12 @@ mod tests {
     use std::time::Duration;
 
     const S: u64 = 1_000_000_000;
+
+    impl ReplyTracker {
+        fn allows(&mut self, subject: &[u8], now: Mono) -> bool {
+            self.allow(subject, now).is_some()
+        }
+    }
 
     #[test]
     fn long_subjects_are_forgotten_sooner() {
@@ -125,18 +153,18 @@ mod tests {
     fn answers_are_counted_and_expire() {
         let permission = ResponsePermission { max_msgs: 2, expires: Some(Duration::from_secs(5)) };
         let mut tracker = ReplyTracker::new(permission, Mono(0));
-        assert!(!tracker.allow(b"r", Mono(0)));
+        assert!(!tracker.allows(b"r", Mono(0)));
         tracker.delivered(b"r", Mono(0));
-        assert!(tracker.allow(b"r", Mono(S)) && tracker.allow(b"r", Mono(S)));
-        assert!(!tracker.allow(b"r", Mono(S)) && kept(&tracker) == 0);
+        assert!(tracker.allows(b"r", Mono(S)) && tracker.allows(b"r", Mono(S)));
+        assert!(!tracker.allows(b"r", Mono(S)) && kept(&tracker) == 0);
         tracker.delivered(b"r", Mono(S));
-        assert!(!tracker.allow(b"r", Mono(7 * S)), "too late");
+        assert!(!tracker.allows(b"r", Mono(7 * S)), "too late");
         // A repeated request, while the first one is still known, allows as many responses as a
         // single one.
         tracker.delivered(b"r", Mono(8 * S));
         tracker.delivered(b"r", Mono(14 * S));
-        assert!(tracker.allow(b"r", Mono(15 * S)) && tracker.allow(b"r", Mono(15 * S)));
-        assert!(!tracker.allow(b"r", Mono(15 * S)));
+        assert!(tracker.allows(b"r", Mono(15 * S)) && tracker.allows(b"r", Mono(15 * S)));
+        assert!(!tracker.allows(b"r", Mono(15 * S)));
     }
 
     #[test]
@@ -144,7 +172,7 @@ mod tests {
         let permission = ResponsePermission { max_msgs: -1, expires: None };
         let mut tracker = ReplyTracker::new(permission, Mono(0));
         tracker.delivered(b"r", Mono(0));
-        assert!((0..100).all(|i| tracker.allow(b"r", Mono(i * S))));
+        assert!((0..100).all(|i| tracker.allows(b"r", Mono(i * S))));
     }
 
     fn kept(tracker: &ReplyTracker) -> usize {
@@ -163,7 +191,7 @@ mod tests {
             tracker.delivered(format!("r{i}").as_bytes(), Mono(i * S / 1000));
         }
         assert!(kept(&tracker) <= 2100, "{}", kept(&tracker));
-        assert!((9000..10_000).all(|i| tracker.allow(format!("r{i}").as_bytes(), Mono(10 * S))));
+        assert!((9000..10_000).all(|i| tracker.allows(format!("r{i}").as_bytes(), Mono(10 * S))));
         // Requests without a response expire even if no further request arrives, and their memory
         // is freed.
         tracker.delivered(b"r", Mono(10 * S));
@@ -177,12 +205,12 @@ mod tests {
         let mut tracker = ReplyTracker::new(permission, Mono(0));
         let reply = |i: usize| format!("r{i}").into_bytes();
         (0..4000).for_each(|i| tracker.delivered(&reply(i), Mono(0)));
-        assert!((0..4000).all(|i| tracker.allow(&reply(i), Mono(S))));
+        assert!((0..4000).all(|i| tracker.allows(&reply(i), Mono(S))));
         assert!(room(&tracker) < 16, "{}", room(&tracker));
         // Requests that are never answered must not fill the memory.
         (0..3 * GENERATION_MAX).for_each(|i| tracker.delivered(&reply(i), Mono(0)));
         assert!(kept(&tracker) <= 2 * GENERATION_MAX);
-        assert!(tracker.allow(&reply(2 * GENERATION_MAX), Mono(S)));
-        assert!(!tracker.allow(&reply(0), Mono(S)));
+        assert!(tracker.allows(&reply(2 * GENERATION_MAX), Mono(S)));
+        assert!(!tracker.allows(&reply(0), Mono(S)));
     }
 }

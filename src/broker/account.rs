@@ -22,8 +22,8 @@ use crate::base::{Clock, Rng};
 use crate::config::accounts::AccountTrace;
 use crate::logging::Budget;
 use crate::model::{ConsumerConfig, StreamConfig};
-use crate::wire::subject;
 use crate::wire::transform::Transform;
+use crate::wire::{mark, subject};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -179,7 +179,7 @@ impl Mappings {
 
     fn entry(&self, published: &[u8]) -> Option<&MappingEntry> {
         // Permissions apply to the subject behind a return path, so a mapping must not see the path.
-        if subject::is_gateway_reply(published) {
+        if subject::is_gateway_reply(published) || mark::has_path(published) {
             return None;
         }
         long_step::count(self.entries.len() / 16);

@@ -12,7 +12,7 @@ mod posted;
 
 use super::account::Account;
 use super::cache::{Cache, Scope};
-use super::delivery::{CONTROL, MEMBER, Note, OWN_SUBJECT};
+use super::delivery::{CONTROL, MEMBER, Note, OWN_SUBJECT, PREFIXED_REPLY};
 use super::endpoint::{Endpoint, flag};
 use super::format::{HAS_HEADERS, IN_SIDE, Message, Output};
 use super::holds::Holding;
@@ -20,7 +20,7 @@ use super::hub::Hub;
 use super::kind::Kind;
 use super::matched::{Matched, Target, Verdict};
 use super::posts::{Dropped, Posts};
-use super::return_path::answer_targets;
+use super::return_path::{answer_targets, redirected};
 use super::rounds::Round;
 use super::sub::Subscription;
 use super::sublist::Change;
@@ -31,6 +31,7 @@ use crate::base::limits::{
 };
 use crate::base::{Mono, Rng};
 use crate::wire::line::{Arg, Unfit};
+use crate::wire::mark;
 use hashbrown::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -305,14 +306,15 @@ impl Batch {
         self.in_msgs += 1;
         self.in_bytes += publication.payload.len() as u64;
         let result = self.look_up(by, publication.subject);
-        let allowed = result.verdict == Verdict::Allowed || reply_allowed(by, publication, &result);
-        if allowed
-            && by.scope.account.return_paths.may_answer()
-            && let Some(back) = answer_targets(by, by.endpoint.id, publication.subject)
+        if result.verdict != Verdict::Allowed {
+            return admit_response(by, publication.subject, result);
+        }
+        if by.scope.account.return_paths.may_answer()
+            && let Some(back) = answer_targets(by, by.endpoint.id, b"", publication.subject)
         {
             return Ok(back);
         }
-        if allowed { Ok(result) } else { Err(result) }
+        Ok(result)
     }
 
     /// The targets of a message that takes the place of one that was counted. The caller must have
@@ -385,8 +387,9 @@ impl Batch {
         self.overdue |= self.congestion == Congestion::Present;
     }
 
+    /// Applies the changes that the publisher has made so far.
     #[cold]
-    fn apply_changes(&mut self, by: &Publisher<'_>) {
+    pub(crate) fn apply_changes(&mut self, by: &Publisher<'_>) {
         by.scope.account.sublist.apply(&mut self.changes);
         // Changes of interest are output to other servers, which is never dropped.
         if let Some(link) = by.hub.jammed_link() {
@@ -442,10 +445,13 @@ impl Batch {
 
     #[inline(always)]
     fn add(&mut self, by: &Publisher<'_>, publication: &Publication<'_>, result: Rc<Matched>) {
-        if !publication.canonical
-            && let Err(why) = publication.check()
-        {
-            return by.hub.warn_dropped(&by.scope.account.name, why.into());
+        if !publication.canonical {
+            if let Err(why) = publication.check() {
+                return by.hub.warn_dropped(&by.scope.account.name, why.into());
+            }
+            if self.marks & PREFIXED_REPLY == 0 && mark::has_path(publication.reply) {
+                return self.add_with_path(by, publication, result);
+            }
         }
         let index = self.messages.len() as u32;
         self.deliveries += result.deliveries();
@@ -470,6 +476,21 @@ impl Batch {
         }
         let message = self.message(publication);
         self.messages.push(message);
+    }
+
+    /// Adds a request whose reply subject has got a path. All messages of a run have the same marks.
+    #[inline(never)]
+    fn add_with_path(
+        &mut self,
+        by: &Publisher<'_>,
+        request: &Publication<'_>,
+        result: Rc<Matched>,
+    ) {
+        self.end_run();
+        self.marks |= PREFIXED_REPLY;
+        self.add(by, request, result);
+        self.end_run();
+        self.marks &= !PREFIXED_REPLY;
     }
 
     #[inline(always)]
@@ -627,11 +648,26 @@ fn deliverable(
         && permitted()
 }
 
+/// Admits a message that only `allow_responses` can allow. It takes the paths of its request.
 #[cold]
-fn reply_allowed(by: &Publisher<'_>, publication: &Publication<'_>, result: &Matched) -> bool {
+fn admit_response(
+    by: &Publisher<'_>,
+    published: &[u8],
+    result: Rc<Matched>,
+) -> Result<Rc<Matched>, Rc<Matched>> {
     if result.verdict == Verdict::Reserved || by.endpoint.flags() & flag::TRACK_REPLIES == 0 {
-        return false;
+        return Err(result);
     }
-    let subject = result.deliver_as.as_deref().unwrap_or(publication.subject);
-    by.endpoint.reply_allowed(subject, by.now)
+    let to = result.delivered_as(published);
+    let Some(paths) = by.endpoint.reply_allowed(to, by.now) else { return Err(result) };
+    if by.scope.account.return_paths.may_answer()
+        && let Some(back) = answer_targets(by, by.endpoint.id, &paths, published)
+    {
+        return Ok(back);
+    }
+    Ok(if paths.is_empty() {
+        result
+    } else {
+        redirected(&by.scope, [&paths[..], to].concat(), None)
+    })
 }

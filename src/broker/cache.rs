@@ -18,7 +18,7 @@ use crate::base::limits::{
     CACHED_SUBJECT_MAX, CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS, MAX_TRANSFORMED_SUBJECT,
 };
 use crate::wire::line::Arg;
-use crate::wire::subject;
+use crate::wire::{mark, subject};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
@@ -341,7 +341,7 @@ fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
 /// ignored, because it refers to the unmapped subject.
 fn fill_mapped(scope: &Scope<'_>, to: &[u8], queues: Option<&[u8]>, matched: &mut Matched) {
     // A return path leads past the checks of the subject behind it, so no mapping makes one.
-    if subject::is_gateway_reply(to) {
+    if subject::is_gateway_reply(to) || mark::has_path(to) {
         matched.verdict = Verdict::Reserved;
         return;
     }
@@ -376,12 +376,14 @@ pub(super) fn fill_for(
     if matched.verdict == Verdict::Reserved {
         return;
     }
+    let (paths, bare) = mark::split_paths(subject);
+    matched.has_path = !paths.is_empty();
     let mut builder = Builder::new(matched, scope, subject, queues);
     let mut free_tail = scope.account.sublist.collect_family(subject, &mut builder);
     // A return path leads past the checks of the subject behind it, so none crosses an import.
     if scope.importers != Importers::Nobody && !subject::is_gateway_reply(subject) {
-        let has_importers = scope.account.links.visit_importers(subject, |importer| {
-            if let Some(as_subject) = importer.subjects.seen(subject)
+        let has_importers = scope.account.links.visit_importers(bare, |importer| {
+            if let Some(as_subject) = importer.sees(paths, bare)
                 && let Some(account) = importer.account.upgrade()
                 && is_deliverable(&as_subject)
                 && !subject::is_gateway_reply(&as_subject)
@@ -425,6 +427,7 @@ fn split_key<'a>(scope: &Scope<'_>, key: &'a [u8]) -> (&'a [u8], Option<&'a [u8]
 
 fn verdict(scope: &Scope<'_>, subject: &[u8]) -> Verdict {
     let reserved = subject::is_gateway_reply(subject)
+        || scope.permissions.is_some() && mark::has_path(subject)
         || subject.starts_with(b"$NRG.")
             && !scope.account.is_system
             && scope.from != Kind::Internal;

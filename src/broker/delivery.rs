@@ -18,13 +18,17 @@ use super::trace::{HOP, untraced};
 use crate::base::limits::OUTPUT_PER_WRITE;
 use crate::base::long_step;
 use crate::wire::headers;
+use crate::wire::mark::{self, Joined};
 use crate::wire::parser::parse_size;
-use crate::wire::subject::{is_api_request, is_gateway_reply};
+use crate::wire::subject::{is_api_request, is_gateway_reply, split_return_path};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// Prefixes of the subjects on which a server answers, wherever it is.
+const SERVED: [&[u8]; 5] = [b"$JS.", b"$JSC.", b"$SYS.", b"$KV.", b"$O."];
 
 /// The messages of one run that one target gets.
 #[derive(Clone, Copy, Debug)]
@@ -45,14 +49,14 @@ pub(super) const MEMBER: u32 = 1 << 31;
 /// Marks notes of a consumer's deliveries: importers see the stored subject, not the deliver
 /// subject.
 pub(super) const OWN_SUBJECT: u32 = 1 << 30;
-/// Marks notes of requests from other clusters, whose reply subjects have a prefix
-/// ([`super::return_path`]).
-pub(super) const ASKED_AFAR: u32 = 1 << 29;
+/// Marks notes of requests whose reply subjects have a prefix that clients do not see: that of another
+/// cluster ([`super::return_path`]) or of a user ([`super::user_path`]).
+pub(super) const PREFIXED_REPLY: u32 = 1 << 29;
 
 impl Note {
     /// Index of the target in `targets` or `members`.
     fn index(&self) -> usize {
-        (self.target & !(MEMBER | OWN_SUBJECT | ASKED_AFAR)) as usize
+        (self.target & !(MEMBER | OWN_SUBJECT | PREFIXED_REPLY)) as usize
     }
 
     /// The target, and whether it is a member of a queue group.
@@ -150,8 +154,8 @@ impl<'a> Delivery<'a> {
     /// Formats the target's messages of one run.
     pub(super) fn run(&mut self, out: &mut Output, note: &Note) {
         let result = &self.results[note.result as usize];
-        if note.target & ASKED_AFAR != 0 {
-            return self.asked_afar(out, note, result);
+        if note.target & PREFIXED_REPLY != 0 || result.has_path {
+            return self.prefixed(out, note, result);
         }
         if self.by.scope.account.return_paths.may_answer() {
             self.forget_paths(note, self.endpoint.id);
@@ -189,12 +193,12 @@ impl<'a> Delivery<'a> {
                         if !self.make_room(out) {
                             return;
                         }
-                        if self.is_granted(message, deliver_as, sub, target)
+                        if self.is_granted(message, deliver_as, sub, target, sub.subject())
                             && self.careful(message, deliver_as, sub)
                             && self.admit(sub, target, 1) == 1
                         {
                             let from = out.bytes.len();
-                            self.one(out, message, deliver_as, sub);
+                            self.one_unmarked(out, message, deliver_as, sub);
                             self.after(message, &out.bytes[from..]);
                         }
                     }
@@ -288,13 +292,18 @@ impl<'a> Delivery<'a> {
                 continue;
             }
             // A consumer's delivery is addressed to its deliver subject, not its stored one.
-            let to = match self.sent_to[note.result as usize] {
+            let mut to = match self.sent_to[note.result as usize] {
                 0 => deliver_as,
                 _ if deliver_as.is_some_and(is_gateway_reply) => deliver_as,
                 _ if target.import.is_some() => result.delivers_as(target),
                 len => Some(self.source.before(message, len as usize)),
             };
-            let subject = to.unwrap_or_else(|| self.source.subject(message));
+            let mut subject = to.unwrap_or_else(|| self.source.subject(message));
+            if result.has_path
+                && let Some(rest) = self.endpoint.mark().after_own_path(subject)
+            {
+                (to, subject) = (Some(rest), rest);
+            }
             if self.flags & flag::DENY_FILTER != 0 && !self.endpoint.may_forward(subject, queues) {
                 continue;
             }
@@ -329,7 +338,12 @@ impl<'a> Delivery<'a> {
                 hub.warn_dropped(account, Dropped::TooLarge);
                 continue;
             }
-            let address = Address { to, own, queues, detours, path, headers: changed.as_deref() };
+            let bare = match note.target & PREFIXED_REPLY {
+                0 => None,
+                _ => self.reply_without_paths(message, subject),
+            };
+            let (reply, headers) = (bare.as_deref(), changed.as_deref());
+            let address = Address { to, own, queues, detours, path, reply, headers };
             let headers = self.flags & flag::HEADERS != 0;
             if let Err(why) = out.send_to_server(&self.source, message, &link, headers, &address) {
                 hub.warn_dropped(account, why);
@@ -341,6 +355,22 @@ impl<'a> Delivery<'a> {
             self.msgs += 1;
             self.bytes += u64::from(message.size);
         }
+    }
+
+    /// The reply subject of a request to `to` for a peer that would show its clients a user's path, where
+    /// they may have no right to answer. Its streams and APIs have that right, so they get the path.
+    #[cold]
+    fn reply_without_paths(&self, message: &Message, to: &[u8]) -> Option<Vec<u8>> {
+        let reply = self.source.reply(message);
+        let (back, reply) = split_return_path(reply).unwrap_or((&[][..], reply));
+        let is_served = || {
+            SERVED.iter().any(|prefix| to.starts_with(prefix))
+                || self.by.hub.cluster_acknowledger(&self.by.scope.account.name, to).is_some()
+        };
+        let stays = !mark::has_path(reply)
+            || self.endpoint.knows_paths()
+            || is_served() && self.endpoint.may_send_anything();
+        (!stays).then(|| [back, mark::bare(reply)].concat())
     }
 
     /// Whether a jammed link drops this as a message of Raft or a part of a catch-up. Replicas
@@ -409,7 +439,8 @@ impl<'a> Delivery<'a> {
             let result = &self.results[note.result as usize];
             let (target, _) = note.target_of(result);
             let deliver_as = note.delivers_as(result, target);
-            if note.target & ASKED_AFAR == 0 && self.by.scope.account.return_paths.may_answer() {
+            if note.target & PREFIXED_REPLY == 0 && self.by.scope.account.return_paths.may_answer()
+            {
                 self.forget_paths(note, SERVICES);
             }
             for message in &self.messages[note.first as usize..][..note.count as usize] {
@@ -420,10 +451,15 @@ impl<'a> Delivery<'a> {
                         .routed_as(result)
                         .unwrap_or_else(|| self.source.before(message, len as usize)),
                 };
+                // Of all services, only MQTT clients have a user.
+                let (to, subject) = match result.has_path {
+                    true => (mark::bare(to), mark::bare(subject)),
+                    false => (to, subject),
+                };
                 let payload = &self.source.args_and_payload(message).1[..message.size as usize];
                 let (mut reply, header_size) = self.source.reply_and_header_size(message);
                 let headers = parse_size(header_size).unwrap_or(0).min(payload.len());
-                if note.target & ASKED_AFAR != 0
+                if note.target & PREFIXED_REPLY != 0
                     && let Some((path, rest)) = ReturnPath::split(reply)
                 {
                     reply = rest;
@@ -448,7 +484,9 @@ impl<'a> Delivery<'a> {
             return None;
         }
         let reply = self.source.reply(message);
-        let needed = ReturnPath::split(reply).is_none() && paths.is_fresh(reply, self.by.now);
+        let is_fresh = |subject| paths.is_fresh(subject, self.by.now);
+        let needed = ReturnPath::split(reply).is_none()
+            && (is_fresh(reply) || mark::has_path(reply) && is_fresh(mark::bare(reply)));
         self.by.hub.return_path.get().filter(|_| needed)
     }
 
@@ -471,31 +509,42 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Formats a request from another cluster. Clients do not see the prefix of its reply subject.
+    /// Formats messages whose subject or reply subject has a prefix, which clients do not see.
     #[cold]
-    fn asked_afar(&mut self, out: &mut Output, note: &Note, result: &Matched) {
-        let picked = note.target & MEMBER != 0;
-        let targets = if picked { &result.members } else { &result.targets };
-        let target = &targets[note.index()];
-        let deliver_as = note.delivers_as(result, target);
+    fn prefixed(&mut self, out: &mut Output, note: &Note, result: &Matched) {
+        let (target, picked) = note.target_of(result);
+        if self.flags & flag::NO_ECHO != 0 && self.endpoint.id == self.by.endpoint.id {
+            return;
+        }
+        let (deliver_as, paths) =
+            (note.delivers_as(result, target), &self.by.scope.account.return_paths);
         for message in &self.messages[note.first as usize..][..note.count as usize] {
-            if let Some((path, reply)) = ReturnPath::split(self.source.reply(message)) {
-                self.note_path(target, self.endpoint.id, reply, path);
+            let reply = self.source.reply(message);
+            if let Some((path, reply)) = ReturnPath::split(reply) {
+                self.note_path(target, self.endpoint.id, mark::bare(reply), path);
+            } else if paths.may_answer() {
+                paths.answered_here(self.endpoint.id, mark::bare(reply));
             }
+            let subject = deliver_as.unwrap_or_else(|| self.source.subject(message));
+            let subject = if result.has_path { mark::bare(subject) } else { subject };
             for sub in &target.subs {
                 if !self.make_room(out) {
                     return;
                 }
-                let gets_it = picked
-                    || self.careful(message, deliver_as, sub) && self.admit(sub, target, 1) == 1;
-                if !gets_it || !self.is_granted(message, deliver_as, sub, target) {
+                let to = if result.has_path { mark::PATH } else { sub.subject() };
+                let gets_it = self.is_granted(message, Some(subject), sub, target, to)
+                    && (picked
+                        || self.careful(message, Some(subject), sub)
+                            && self.admit(sub, target, 1) == 1);
+                if !gets_it {
                     continue;
                 }
-                let from = out.bytes.len();
+                let (from, unmarked) = (out.bytes.len(), self.unmarked(subject, sub));
                 self.msgs += 1;
                 self.bytes += u64::from(message.size);
                 let headers = message.has_headers() && self.flags & flag::HEADERS != 0;
-                out.rewritten(&self.source, message, deliver_as, sub, headers);
+                let shown = unmarked.as_deref().unwrap_or(subject);
+                out.rewritten(&self.source, message, Some(shown), sub, headers);
                 self.after(message, &out.bytes[from..]);
             }
         }
@@ -507,10 +556,10 @@ impl<'a> Delivery<'a> {
         let sub = &target.subs[0];
         let message = &self.messages[note.first as usize];
         let (from, deliver_as) = (out.bytes.len(), note.delivers_as(result, target));
-        if !self.is_granted(message, deliver_as, sub, target) {
+        if !self.is_granted(message, deliver_as, sub, target, sub.subject()) {
             return;
         }
-        self.one(out, message, deliver_as, sub);
+        self.one_unmarked(out, message, deliver_as, sub);
         if self.flags & flag::SPECIAL != 0 {
             self.after(message, &out.bytes[from..]);
         }
@@ -548,6 +597,28 @@ impl<'a> Delivery<'a> {
         }
     }
 
+    /// Like [`Self::one`], for a subscription that may be an inbox with its user's mark.
+    #[inline]
+    fn one_unmarked(
+        &mut self,
+        out: &mut Output,
+        message: &Message,
+        deliver_as: Option<&[u8]>,
+        sub: &Subscription,
+    ) {
+        if self.flags & flag::GRANTS == 0 {
+            return self.one(out, message, deliver_as, sub);
+        }
+        let subject = deliver_as.unwrap_or_else(|| self.source.subject(message));
+        self.one(out, message, self.unmarked(subject, sub).as_deref().or(deliver_as), sub);
+    }
+
+    /// `subject` as the client wrote it, if the server has put a mark into that inbox.
+    fn unmarked(&self, subject: &[u8], sub: &Subscription) -> Option<Joined> {
+        let is_marked = self.flags & flag::GRANTS != 0 && mark::is_marked_inbox(sub.subject());
+        is_marked.then(|| mark::unmarked(subject))?
+    }
+
     /// Formats the rest of a run, whose `first` message begins at `from` in the output.
     fn others(
         &mut self,
@@ -580,8 +651,8 @@ impl<'a> Delivery<'a> {
         !self.endpoint.delivery_denied(subject, sub.listed_queue())
     }
 
-    /// Whether a user with grants may read this message, if it is a consumer's delivery. If not, the
-    /// subscription ends, so that the consumer finds no interest and keeps its other messages.
+    /// Whether a user with grants may read this message, if it is a consumer's delivery that comes by `to`.
+    /// If not, the subscription ends, so that the consumer finds no interest and keeps its other messages.
     #[inline]
     fn is_granted(
         &mut self,
@@ -589,6 +660,7 @@ impl<'a> Delivery<'a> {
         deliver_as: Option<&[u8]>,
         sub: &Arc<Subscription>,
         target: &Target,
+        to: &[u8],
     ) -> bool {
         if self.flags & flag::GRANTS == 0 {
             return true;
@@ -596,9 +668,7 @@ impl<'a> Delivery<'a> {
         let reply = self.source.reply(message);
         let ack = ReturnPath::split(reply).map_or(reply, |(_, reply)| reply);
         let subject = deliver_as.unwrap_or_else(|| self.source.subject(message));
-        if !ack.starts_with(b"$JS.ACK.")
-            || self.endpoint.may_get_delivery(sub.subject(), ack, subject)
-        {
+        if !ack.starts_with(b"$JS.ACK.") || self.endpoint.may_get_delivery(to, ack, subject) {
             return true;
         }
         if !sub.is_closed() {
@@ -613,9 +683,10 @@ impl<'a> Delivery<'a> {
         if self.flags & flag::TRACK_REPLIES != 0 {
             let reply = self.source.reply(message);
             let reply = ReturnPath::split(reply).map_or(reply, |(_, reply)| reply);
-            // By asking itself, a connection could earn the right to publish to others.
+            // By asking itself, a connection could earn the right to publish to a shared inbox.
             let asks_itself = self.endpoint.id == self.by.endpoint.id
                 && !self.by.posted
+                && !mark::has_path(reply)
                 && !self.endpoint.awaits_reply(reply)
                 && self.by.scope.account.has_other_listeners(reply, self.endpoint);
             if !reply.is_empty() && !asks_itself {

@@ -16,6 +16,7 @@ use crate::base::limits::{POSTPONED_MAX, REQUEST_INFO_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, net::Stream};
 use crate::model::ClientInfo;
+use crate::wire::mark::{self, Mark};
 use crate::wire::subject::{is_internal, split_return_path};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -136,8 +137,11 @@ pub mod flag {
     pub const READS_TO_END: u32 = 32768;
     /// The server at the other end of the route seems to be dead.
     pub const SILENT: u32 = 65536;
-    /// The client has or had grants, so each delivery of a consumer must be checked.
+    /// The client has or had grants, so each delivery of a consumer must be checked, and its inboxes may
+    /// have a mark.
     pub const GRANTS: u32 = 131_072;
+    /// The peer of a route or gateway knows the paths of users, as one with [`NOTICES`] does.
+    pub const PATHS: u32 = 262_144;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE | GRANTS;
 }
@@ -154,6 +158,8 @@ pub struct Endpoint {
     /// Counters for /connz.
     pub stats: Stats,
     flags: AtomicU32,
+    /// The [`Mark`] of its user.
+    mark: AtomicU64,
     /// Round trip time to the peer server, in microseconds.
     distance: AtomicU32,
     /// The payload limit of the peer server, bytes.
@@ -319,6 +325,7 @@ impl Endpoint {
             out: Outbound::new(stream, hub),
             stats: Stats::default(),
             flags: AtomicU32::new(0),
+            mark: AtomicU64::new(Mark::NONE.0),
             distance: AtomicU32::new(0),
             max_payload: AtomicU32::new(u32::MAX),
             close_reason: AtomicU8::new(0),
@@ -402,6 +409,16 @@ impl Endpoint {
         } else {
             self.flags.fetch_and(!bit, Ordering::Relaxed);
         }
+    }
+
+    /// The mark of its user, if that has or had permissions.
+    #[inline]
+    pub(crate) fn mark(&self) -> Mark {
+        Mark(self.mark.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_mark(&self, mark: Mark) {
+        self.mark.store(mark.0, Ordering::Relaxed);
     }
 
     /// The round trip time to the peer server in microseconds; 0 until measured.
@@ -651,15 +668,13 @@ impl Endpoint {
                 && !permissions.denies_delivery(subject, None)
     }
 
-    /// Whether the connection has these very permissions.
-    pub(crate) fn has_permissions(&self, user: &Checker) -> bool {
-        self.special
-            .lock()
-            .as_ref()
-            .is_some_and(|it| std::ptr::eq(&raw const *it.permissions, user))
+    /// Whether the permissions of the peer server let it send any subject, as an answer on a path needs
+    /// if that server does not look behind the path.
+    pub(super) fn may_send_anything(&self) -> bool {
+        self.special.lock().as_ref().is_none_or(|it| it.permissions.can_publish(b">"))
     }
 
-    /// Remembers that a request with this reply subject was delivered here.
+    /// Remembers that a request with this reply subject, which may have paths, was delivered here.
     pub fn track_reply(&self, reply: &[u8], now: Mono) {
         if let Some(special) = self.special.lock().as_deref_mut()
             && let Some(replies) = &mut special.replies
@@ -693,11 +708,17 @@ impl Endpoint {
         special.as_ref().and_then(|s| s.replies.as_ref()).is_some_and(|open| open.awaits(subject))
     }
 
-    /// Whether publishing to `subject` answers a delivered request. Counts the answer.
-    pub fn reply_allowed(&self, subject: &[u8], now: Mono) -> bool {
-        let mut special = self.special.lock();
-        let replies = special.as_deref_mut().and_then(|s| s.replies.as_mut());
-        replies.is_some_and(|replies| replies.allow(subject, now))
+    /// The paths that a message to `subject` must take, if it answers a delivered request. Counts the answer.
+    pub fn reply_allowed(&self, subject: &[u8], now: Mono) -> Option<Box<[u8]>> {
+        self.special.lock().as_deref_mut()?.replies.as_mut()?.allow(mark::bare(subject), now)
+    }
+
+    /// Like [`Endpoint::reply_allowed`], but counts no answer.
+    pub(crate) fn open_request(&self, subject: &[u8], now: Mono) -> Option<Box<[u8]>> {
+        if self.flags() & flag::TRACK_REPLIES == 0 {
+            return None;
+        }
+        self.special.lock().as_deref()?.replies.as_ref()?.open(subject, now)
     }
 }
 

@@ -3,6 +3,7 @@
 use super::sub::Subscription;
 use crate::base::limits::BORROW_THRESHOLD;
 use crate::wire::line::{self, Arg, Sizes};
+use crate::wire::mark;
 use crate::wire::subject::split_return_path;
 use smallvec::SmallVec;
 use std::io::IoSlice;
@@ -206,7 +207,7 @@ impl Output {
         self.pieces.push(if message.in_side() { Piece::Side(range) } else { Piece::Input(range) });
     }
 
-    /// Formats a delivery that cannot reuse the published bytes: strips the gateway prefix of the
+    /// Formats a delivery that cannot reuse the published bytes: strips the prefixes of the
     /// reply subject and, unless `headers` is set, the headers.
     pub(super) fn rewritten(
         &mut self,
@@ -218,7 +219,7 @@ impl Output {
     ) {
         let (reply, block, body) = source.parts(message);
         let block = headers.then_some(block);
-        let reply = split_return_path(reply).map_or(reply, |(_, reply)| reply);
+        let reply = mark::bare(split_return_path(reply).map_or(reply, |(_, reply)| reply));
         let reply = (!reply.is_empty()).then(|| Arg::checked_before(reply));
         let (subject, from) = (source.shown(message, deliver_as), self.bytes.len());
         line::client_message(&mut self.bytes, subject, sub.sid_arg(), reply, sizes(block, body));

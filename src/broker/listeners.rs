@@ -12,16 +12,24 @@ use std::sync::Arc;
 /// An ack has at most this many subscribers that pass it on, and passes this many imports.
 const ACK_WAYS_MAX: usize = 8;
 
+fn is_by_name(sub: &Subscription) -> bool {
+    !matches!(subject::tokens(sub.subject()).next(), Some(b"*" | b">"))
+}
+
 impl Account {
     /// Whether another connection than `own` listens for the literal `to`, here or in an importing
     /// account. Subscriptions that begin with a wildcard do not count: they get every inbox, and an
     /// operator's look at the traffic must not change what works.
     pub(crate) fn has_other_listeners(&self, to: &[u8], own: &Endpoint) -> bool {
         let is_other = |sub: &Arc<Subscription>| {
-            !std::ptr::eq(sub.endpoint().as_ptr(), own)
-                && !matches!(subject::tokens(sub.subject()).next(), Some(b"*" | b">"))
+            !std::ptr::eq(sub.endpoint().as_ptr(), own) && is_by_name(sub)
         };
         self.sublist.find(to, is_other).is_some() || self.is_imported(to)
+    }
+
+    /// Whether `own` listens for the literal `to`, in the same sense.
+    pub(crate) fn listens_by_name(&self, to: &[u8], own: &Endpoint) -> bool {
+        self.own_subscription(own, to, is_by_name).is_some()
     }
 
     fn is_imported(&self, to: &[u8]) -> bool {

@@ -11,7 +11,8 @@ use crate::base::Rng;
 use crate::base::limits::OVERLAPPING_MATCHES_MAX;
 use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::config::accounts::ImportedSubjects;
-use crate::wire::subject::{is_gateway_reply, is_server_request};
+use crate::wire::mark;
+use crate::wire::subject::{is_gateway_reply, is_server_request, split_return_path};
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -41,6 +42,8 @@ pub struct Matched {
     pub valid: bool,
     /// The subject that a mapping delivers under instead of the published one.
     pub deliver_as: Option<Box<[u8]>>,
+    /// Whether the subject has a user's path, which comes off at the delivery.
+    pub(super) has_path: bool,
     /// Whether a mapping picks a destination for each message. The other fields then mean nothing.
     pub draw: bool,
     /// Whether an account gets the message through several imports, so that a connection may be the
@@ -216,7 +219,7 @@ impl Matched {
         self.verdict = Verdict::Allowed;
         self.valid = false;
         self.deliver_as = None;
-        self.draw = false;
+        (self.has_path, self.draw) = (false, false);
         self.basis = None;
         (self.imported_twice, self.lacks_imports) = (false, false);
         (self.free_tail, self.detours) = (0, 0);
@@ -235,6 +238,12 @@ impl Matched {
     /// The subject that subscribers see for a message published to `published`.
     pub fn delivered_as<'a>(&'a self, published: &'a [u8]) -> &'a [u8] {
         self.deliver_as.as_deref().unwrap_or(published)
+    }
+
+    /// Whether the message is an answer that only one user gets, here or in another cluster.
+    pub(crate) fn is_for_one_user(&self) -> bool {
+        let is_afar = |to: &[u8]| split_return_path(to).is_some_and(|(_, to)| mark::has_path(to));
+        self.has_path || self.deliver_as.as_deref().is_some_and(is_afar)
     }
 
     /// Whether the message has no targets.

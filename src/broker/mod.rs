@@ -67,6 +67,7 @@ mod slow_link;
 pub mod sub;
 pub mod sublist;
 pub mod trace;
+pub(crate) mod user_path;
 pub mod websocket;
 pub mod workspace;
 

@@ -8,6 +8,7 @@ use super::account::Account;
 use super::endpoint::{Endpoint, flag};
 use super::sub::Subscription;
 use crate::wire::line::{Arg, Sizes, client_message};
+use crate::wire::mark;
 use std::sync::Arc;
 
 /// Most connections with a subscription to a reply subject that hear of a report. An inbox has one.
@@ -20,6 +21,9 @@ pub fn headers(subject: &[u8]) -> Vec<u8> {
 
 /// The status as a message for a client's subscription; `None` if a subject has white space.
 pub fn status(sub: &Subscription, subject: &[u8], reply: &[u8]) -> Option<Vec<u8>> {
+    let reply = mark::bare(reply);
+    let unmarked = mark::unmarked(reply).filter(|_| mark::is_marked_inbox(sub.subject()));
+    let reply = unmarked.as_deref().unwrap_or(reply);
     let (headers, mut line) = (headers(Arg::new(subject).ok()?.as_bytes()), Vec::new());
     let sizes = Sizes { headers: Some(headers.len()), total: headers.len() };
     client_message(&mut line, Arg::new(reply).ok()?, sub.sid_arg(), None, sizes);
@@ -60,6 +64,7 @@ impl Account {
             }
             if to.flags() & flag::NOTICES != 0 {
                 if let Some(owner) = to.owner().filter(|_| to.may_forward(reply, &[])) {
+                    let reply = to.mark().after_own_path(reply).unwrap_or(reply);
                     owner.report_no_responders(subject, reply);
                 }
             } else if to.flags() & flag::NO_RESPONDERS != 0

@@ -38,16 +38,27 @@ const ENTRY_BYTES: usize = 128;
 pub(super) const SERVICES: u64 = 0;
 
 /// The servers on the return path, if responder `who` replies on `subject` to a recent request from
-/// another cluster.
+/// another cluster. `paths` are those of users, which the reply must take there.
 #[cold]
-pub(super) fn answer_targets(by: &Publisher<'_>, who: u64, subject: &[u8]) -> Option<Rc<Matched>> {
-    let back = by.scope.account.return_paths.answer(who, subject, by.now)?;
+pub(super) fn answer_targets(
+    by: &Publisher<'_>,
+    who: u64,
+    paths: &[u8],
+    subject: &[u8],
+) -> Option<Rc<Matched>> {
+    let mut back = by.scope.account.return_paths.answer(who, subject, by.now)?;
+    back.splice(RETURN_PATH_LEN..RETURN_PATH_LEN, paths.iter().copied());
     Arg::new(&back).ok()?;
+    let matched = redirected(&Scope { from: Kind::Leaf, ..by.scope }, back, Some(b""));
+    (!matched.is_empty()).then_some(matched)
+}
+
+/// The targets of an admitted message that the server sends to the subject `to` in its place.
+pub(super) fn redirected(scope: &Scope<'_>, to: Vec<u8>, queues: Option<&[u8]>) -> Rc<Matched> {
     let mut matched = Matched::default();
-    let scope = Scope { from: Kind::Leaf, permissions: None, ..by.scope };
-    fill_for(&scope, &back, Some(b""), &mut matched);
-    matched.deliver_as = Some(back.into());
-    (!matched.is_empty()).then(|| Rc::new(matched))
+    fill_for(&Scope { permissions: None, ..*scope }, &to, queues, &mut matched);
+    matched.deliver_as = Some(to.into());
+    Rc::new(matched)
 }
 
 impl super::Account {

@@ -2,7 +2,7 @@
 
 use super::batch::{Batch, Publication, Publisher};
 use super::cache::{Importers, Scope};
-use super::delivery::ASKED_AFAR;
+use super::delivery::PREFIXED_REPLY;
 use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source, sizes};
 use super::kind::Kind;
@@ -13,6 +13,7 @@ use super::return_path::ReturnPath;
 use super::sub::Subscription;
 use super::trace::Trace;
 use crate::wire::line::{Arg, Link, Reply, Unfit};
+use crate::wire::mark;
 use crate::wire::parser::parse_size;
 use crate::wire::peer;
 use crate::wire::subject::split_return_path;
@@ -30,6 +31,8 @@ pub(super) struct Address<'a> {
     pub detours: u8,
     /// The gateway prefix to put before the reply subject.
     pub path: Option<&'a ReturnPath>,
+    /// A reply subject that replaces the message's own.
+    pub reply: Option<&'a [u8]>,
     /// A header block that replaces the message's own.
     pub headers: Option<&'a [u8]>,
 }
@@ -96,7 +99,8 @@ fn homeward<'a, 'b>(
     let subject = back.map_or(message.subject, |(_, subject)| subject);
     let subject_at = message.subject_at + message.subject.len() - subject.len();
     let from = if back.is_some() { Kind::Internal } else { by.scope.from };
-    let marks = if split_return_path(message.reply).is_some() { ASKED_AFAR } else { 0 };
+    let is_prefixed = split_return_path(message.reply).is_some() || mark::has_path(message.reply);
+    let marks = if is_prefixed { PREFIXED_REPLY } else { 0 };
     // The match key of an internal sender is all subject, so names of queue groups would extend it.
     let queues = if back.is_some() { &[][..] } else { message.queues };
     let headers = parse_size(message.header_size).and_then(|size| message.payload.get(..size));
@@ -180,7 +184,8 @@ impl Output {
             true => headers && address.headers.is_none(),
             false => link.origin.is_none(),
         };
-        if same_sizes && address.queues.is_empty() && !address.own && address.path.is_none() {
+        let same_reply = !address.own && address.path.is_none() && address.reply.is_none();
+        if same_sizes && address.queues.is_empty() && same_reply {
             let rest = (message.len - message.subject_len - message.size) as usize;
             link.message_opening(&mut self.bytes, message.has_headers(), to, rest)?;
             self.len += self.bytes.len() - from;
@@ -188,6 +193,7 @@ impl Output {
             return Ok(());
         }
         let (reply, block, body) = source.parts(message);
+        let reply = address.reply.unwrap_or(reply);
         let block = (message.has_headers() && headers).then(|| address.headers.unwrap_or(block));
         // The peer restores the subject of a consumer's delivery from its ack subject.
         let shows = address.own && is_acknowledgement(reply) && shown_subject(reply).is_none();

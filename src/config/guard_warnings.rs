@@ -32,7 +32,7 @@ impl Options {
             undone.extend(undone_grants(name, &user));
             if let Some(denied) = closed_target(&user).filter(|_| !self.guards_only_warn) {
                 closed.push(format!(
-                    "user {name:?} is denied publishing to {denied:?}, so JetStream will not respond, \
+                    "user {name:?} is denied publishing to {denied:?}, so JetStream will not \
                      deliver or republish there at its request; permission_guards: warn lets that pass"
                 ));
             }

@@ -18,11 +18,12 @@ use crate::base::limits::AUTH_HOOKS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::{TaskScope, half_the_cores};
 use crate::broker::account::{Accounts, Announcers};
-use crate::broker::{Account, Hub};
+use crate::broker::{Account, Endpoint, Hub};
 use crate::ds::rate_counter::RateCounter;
 use crate::ocsp::{Peers, ServerStatuses};
 use crate::operator::Operator;
 use crate::wire::info::Info;
+use crate::wire::mark::Mark;
 use arc_swap::ArcSwap;
 use data_encoding::BASE64URL_NOPAD;
 use hashbrown::HashMap;
@@ -137,6 +138,12 @@ struct TlsRate {
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Context {
+    /// The mark of the user of this name, or of a connection whose user has none.
+    pub(super) fn mark_of(&self, account: &Account, name: Option<String>, of: &Endpoint) -> Mark {
+        let alone = || format!("connection {} {}", self.info.load().server_id, of.id);
+        Mark::of(&account.name, &name.unwrap_or_else(alone))
+    }
+
     /// Creates the context of a server that is about to serve.
     pub fn new(
         hub: Arc<Hub>,

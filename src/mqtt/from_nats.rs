@@ -18,9 +18,9 @@ use crate::broker::endpoint::Postponed;
 use crate::broker::{Account, Endpoint, Post, service};
 use crate::conn::client::{Client, Devices};
 use crate::model::api::errors::{self, ApiError};
-use crate::wire::headers;
 use crate::wire::mqtt::wishes::Wishes;
 use crate::wire::mqtt::{Property, topic};
+use crate::wire::{headers, mark};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -133,7 +133,8 @@ impl Devices for Mqtt {
         let mut extras = Extras::live(block);
         if !wishes.confirm
             && extras.response_topic().is_none()
-            && let Some(topic) = topic_of(reply).and_then(|topic| String::from_utf8(topic).ok())
+            && let Some(topic) =
+                topic_of(mark::bare(reply)).and_then(|topic| String::from_utf8(topic).ok())
         {
             extras.add(Property::ResponseTopic(&topic));
         }

@@ -87,6 +87,7 @@ impl Server {
             gateway_nrp: true,
             gateway_iom: true,
             gateway_origins: true,
+            user_paths: true,
             ..ServerInfo::default()
         })
     }

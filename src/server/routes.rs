@@ -164,6 +164,7 @@ impl Server {
             lnoc: true,
             lnocu: true,
             ln: true,
+            user_paths: true,
             route_pool_size: cluster.pool_size.max(0),
             ..ServerInfo::default()
         })

@@ -7,6 +7,7 @@ pub mod connect;
 pub mod headers;
 pub mod info;
 pub mod line;
+pub(crate) mod mark;
 pub mod mqtt;
 pub mod parser;
 pub mod peer;

@@ -118,6 +118,10 @@ pub struct ServerInfo {
     /// Upstream's servers lack this field.
     #[serde(skip_serializing_if = "is_default")]
     pub gateway_origins: bool,
+    /// Whether the server of a route or gateway knows the paths of users in subjects. Upstream's
+    /// servers lack this field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub user_paths: bool,
     /// Leaf nodes before 2.15 take a hub without this list for the wrong port, so it may be empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leafnode_urls: Option<Vec<String>>,

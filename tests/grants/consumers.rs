@@ -120,25 +120,6 @@ fn a_reader_uses_only_its_own_consumers() {
 }
 
 #[test]
-fn information_does_not_show_the_inboxes_of_others() {
-    let (server, mut admin) = start(&[("i", "$CAN.info.S $CAN.consume.S.b $CAN.read.S.s.a.>")]);
-    let mut client = server.client("i");
-    let push = |to: &str| creation("S", json!({"deliver_subject": to, "inactive_threshold": HOUR}));
-    for (name, to) in [("a", "_INBOX.a"), ("b", "_INBOX.b"), ("c", "plain")] {
-        admin.api_ok(&format!("CONSUMER.CREATE.S.{name}"), &push(to));
-    }
-    client.api_ok("CONSUMER.CREATE.S.d", &push("_INBOX.d"));
-    let list = client.api_ok("CONSUMER.LIST.S", &Value::Null);
-    let shown = [("a", "_HIDDEN"), ("b", "_INBOX.b"), ("c", "plain"), ("d", "_INBOX.d")];
-    for (at, (name, to)) in shown.into_iter().enumerate() {
-        let info = client.api_ok(&format!("CONSUMER.INFO.S.{name}"), &Value::Null);
-        assert_eq!(info["config"]["deliver_subject"], to);
-        assert_eq!(list["consumers"][at]["config"]["deliver_subject"], to);
-    }
-    assert_eq!(client.api("CONSUMER.INFO.S.e", &Value::Null)["error"]["err_code"], 10014);
-}
-
-#[test]
 fn messages_keep_their_order_while_the_server_asks() {
     let (server, mut admin) = start(&READERS);
     let mut reader = server.client("r");

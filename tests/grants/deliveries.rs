@@ -38,7 +38,7 @@ const BEFORE: [(&str, &str); 7] = [
     ("puller", "$CAN.read.S"),
     ("watcher", "$CAN.read.S"),
     ("denied", "$CAN.manage.S"),
-    ("member", "$CAN.consume.S.member"),
+    ("member", "$CAN.read.S"),
     ("sender", "$CAN.read.S out +out"),
     ("keeper", "$CAN.read.S"),
 ];
@@ -63,7 +63,7 @@ fn lose_grants(server: &Server, admin: &mut Client, take_away: impl FnOnce()) {
                 pull(&mut client, admin, name)
             }
             "member" => {
-                attach(admin, name, json!({"deliver_subject": to, "deliver_group": "q"}));
+                attach(&mut client, name, json!({"deliver_subject": to, "deliver_group": "q"}));
                 client.subscribe(&format!("{to} q"))
             }
             _ => {
@@ -134,6 +134,21 @@ fn the_loss_of_the_last_grant_ends_deliveries_too() {
     client.flush();
     reload(&server, &with("other"));
     admin.request("s.a.3", "", "later");
+    assert_delivery_refused(&mut client, sid);
+}
+
+#[test]
+fn a_lost_grant_ends_a_pull_to_any_reply_subject() {
+    let (server, mut admin) = start(&[("u", "$CAN.consume.S.c +reply.>")]);
+    attach(&mut admin, "c", json!({}));
+    let mut client = server.client("u");
+    let sid = client.subscribe("reply.*");
+    client.publish("$JS.API.CONSUMER.MSG.NEXT.S.c", "reply.1", "", "10");
+    client.flush();
+    admin.request("s.a.3", "", "first");
+    await_body(&mut client, sid, "first");
+    reload(&server, &config(&[("u", "$CAN.info.S +reply.>")]));
+    admin.request("s.a.4", "", "later");
     assert_delivery_refused(&mut client, sid);
 }
 

@@ -4,6 +4,7 @@ mod configuration;
 mod consumers;
 mod deliveries;
 mod elsewhere;
+mod inboxes;
 mod reading;
 mod writing;
 

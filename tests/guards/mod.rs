@@ -1,6 +1,7 @@
 //! What docs/security.md guarantees, shown on server processes: one module for each guarantee.
 
 mod acks;
+mod answers;
 mod api_backlogs;
 mod api_order;
 mod archives;

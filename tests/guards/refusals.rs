@@ -33,8 +33,7 @@ fn only_the_sender_gets_the_answer_that_names_the_rule() {
     owner.flush();
     let (orders, mine) = (user.subscribe("orders.*"), user.subscribe("mine.1"));
     for (subject, reply, headers, body, rule) in [
-        ("$JS.API.INFO", "orders.new", "", "", "reply subjects"),
-        ("s.own", "orders.new", "", "", "reply subjects"),
+        ("s.own", "orders.new", ROLLUP, "", "rollups"),
         ("$JS.API.CONSUMER.CREATE.S", "mine.1", "", &*push_to_orders(), "targets"),
         ("s.own", "mine.1", ROLLUP, "", "rollups"),
     ] {
@@ -44,8 +43,6 @@ fn only_the_sender_gets_the_answer_that_names_the_rule() {
         assert!(error["description"].as_str().unwrap().starts_with(&named), "{error}");
         eventually("the log names it", || server.log().contains(&named).then_some(()));
     }
-    user.publish("$JS.API.DIRECT.GET.S.s.other", "orders.new", "", "");
-    assert!(user.next(orders).headers.starts_with("NATS/1.0 403 permission guard for reply"));
     assert_eq!(messages(&mut owner), 1);
     assert!(owner.drain(victim).is_empty());
 }

@@ -130,10 +130,13 @@ fn permissions_hold_for_the_subject_and_for_the_confirmation() {
     reader.subscribe("open", 1);
     let headers = block(&["Nmqtt-Pub: 1", "Nmqtt-Retain: true", "Nmqtt-Confirm: true"]);
     nats.publish("secret.a", "", &headers, "denied");
-    nats.publish("open", "secret.a", &headers, "denied");
-    confirmed(&mut nats, "open", &["Nmqtt-Pub: 1"], "allowed");
-    assert_eq!((nats.errors.len(), &*reader.take().payload), (2, "allowed"));
-    assert_eq!(broker.state("$MQTT_rmsgs")["messages"], 0);
+    // The user may not publish to this reply subject, so nobody else gets the confirmation.
+    nats.publish("open", "secret.a", &headers, "first");
+    confirmed(&mut nats, "open", &["Nmqtt-Pub: 1"], "second");
+    assert_eq!([reader.take().payload, reader.take().payload], ["first", "second"]);
+    reader.is_quiet();
+    assert_eq!(nats.errors.len(), 1);
+    assert_eq!(broker.state("$MQTT_rmsgs")["messages"], 1);
 }
 
 #[test]

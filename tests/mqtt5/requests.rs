@@ -72,3 +72,33 @@ fn a_client_calls_a_device_that_may_only_respond() {
         assert_eq!(nats.next(sid).body, b"on");
     }
 }
+
+#[test]
+fn a_device_that_may_only_respond_answers_only_its_caller() {
+    let broker = Broker::with(
+        "",
+        "authorization { users: [
+            {user: all, password: all}
+            {user: caller, password: caller, permissions: {publish: lamp}}
+            {user: lamp, password: lamp, permissions: {subscribe: lamp, allow_responses: true}}
+        ] }",
+    );
+    let mut device = Hello::new("lamp").user("lamp", "lamp").connect(&broker);
+    let (mut caller, mut other) = (broker.client("caller"), broker.device("other"));
+    device.subscribe("lamp", 1);
+    other.subscribe("#", 1);
+    let sid = caller.subscribe("news.1");
+    for qos in 0..3 {
+        caller.publish("lamp", "news.1", "", "state?");
+        assert_eq!(device.message().properties, [string(RESPONSE_TOPIC, "news/1")]);
+        device.post(&Message::new("news/1", "on", qos).retained());
+        assert_eq!(caller.next(sid).subject, "news.1");
+    }
+    caller.publish("lamp", "", "", "last");
+    for _ in 0..4 {
+        assert_eq!(other.message().topic, "lamp");
+    }
+    other.is_quiet();
+    let streams = ["$MQTT_rmsgs", "$MQTT_msgs"];
+    assert!(streams.iter().all(|stream| broker.state(stream)["last_seq"] == 0));
+}

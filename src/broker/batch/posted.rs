@@ -224,7 +224,7 @@ impl Batch {
                 };
                 if account.return_paths.may_answer()
                     && result.verdict != Verdict::Reserved
-                    && let Some(back) = answer_targets(&by, SERVICES, parts.to)
+                    && let Some(back) = answer_targets(&by, SERVICES, b"", parts.to)
                 {
                     result = back;
                 }

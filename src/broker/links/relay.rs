@@ -29,6 +29,7 @@ use crate::broker::posts::Dropped;
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
 use crate::wire::ack;
 use crate::wire::headers;
+use crate::wire::mark;
 use crate::wire::subject::collide;
 use crate::wire::transform::TransformError;
 use arc_swap::ArcSwap;
@@ -123,7 +124,9 @@ struct Hop {
 
 impl Hop {
     fn aim(&mut self, subject: &[u8]) {
-        self.to = self.import.subjects.target(subject).unwrap_or_default();
+        // The subject behind a path may be one that is not exported.
+        let to = self.import.subjects.target(subject).filter(|to| !mark::has_path(to));
+        self.to = to.unwrap_or_default();
         let passed = &self.provenance.relayed;
         self.has_responder =
             !self.to.is_empty() && reaches(&self.exporter, &self.to, passed, Importers::Nobody);

@@ -20,8 +20,8 @@ use crate::base::long_step;
 use crate::base::sorted::{Sort as _, SortedMap};
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::ds::overlap::Relation;
-use crate::wire::subject;
 use crate::wire::transform::TransformError;
+use crate::wire::{mark, subject};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -51,6 +51,15 @@ impl Links {
             }
         }
         true
+    }
+}
+
+impl Importer {
+    /// The subject in the importing account of a message to `bare` behind the `paths` of users. An import
+    /// keeps those, and makes none.
+    pub(in crate::broker) fn sees(&self, paths: &[u8], bare: &[u8]) -> Option<Vec<u8>> {
+        let seen = self.subjects.seen(bare).filter(|seen| !mark::has_path(seen))?;
+        Some(if paths.is_empty() { seen } else { [paths, &seen].concat() })
     }
 }
 
@@ -157,8 +166,9 @@ impl Account {
     /// The accounts that import a message on this literal subject, and its subject there.
     pub fn importers_of(&self, subject: &[u8]) -> Vec<(Arc<Account>, Vec<u8>)> {
         let Some(importers) = self.links.importers() else { return Vec::new() };
-        let of = |one: &Importer| Some((one.account.upgrade()?, one.subjects.seen(subject)?));
-        importers.candidates(Relation::Covers, subject).filter_map(of).collect()
+        let (paths, bare) = mark::split_paths(subject);
+        let of = |one: &Importer| Some((one.account.upgrade()?, one.sees(paths, bare)?));
+        importers.candidates(Relation::Covers, bare).filter_map(of).collect()
     }
 
     /// Messages that came by a stream import, for a service that answers them. The answers would
@@ -172,7 +182,7 @@ impl Account {
             let returns = imports.iter().any(|import| {
                 matches!(import.kind, ImportKind::Stream { .. })
                     && import.account == self.name
-                    && subject::matches(arrival.reply, import.subject.as_bytes())
+                    && subject::matches(mark::bare(arrival.reply), import.subject.as_bytes())
             });
             if !returns {
                 arrival.reply = b"";

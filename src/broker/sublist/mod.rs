@@ -17,7 +17,7 @@ use super::links::Exporters;
 use super::sub::Subscription;
 use crate::base::lock::{Rank, RwLock};
 use crate::base::long_step;
-use crate::wire::subject;
+use crate::wire::{mark, subject};
 use arc_swap::ArcSwapOption;
 pub use change::Change;
 use entry::Entry;
@@ -180,7 +180,7 @@ impl Sublist {
     }
 
     /// Passes everything that matches the literal `subject` to `found`. A subject with an empty
-    /// token matches nothing, not even `>`.
+    /// token matches nothing, not even `>`. One with a user's path matches only what leads to that user.
     pub fn collect(&self, subject: &[u8], found: &mut impl Collect) {
         long_step::count(1);
         self.collect_family(subject, found);
@@ -190,6 +190,19 @@ impl Sublist {
     /// wildcards matched. Any suffix with as many tokens gives the same result, unless
     /// [`Sublist::has_literal`] holds.
     pub(super) fn collect_family(&self, subject: &[u8], found: &mut impl Collect) -> usize {
+        if !subject.starts_with(mark::PATH) {
+            return self.collect_as_written(subject, found);
+        }
+        match mark::has_path(subject) {
+            true => self.collect_on_path(subject, found),
+            // Its family would include subjects with a path.
+            false => _ = self.collect_as_written(subject, found),
+        }
+        0
+    }
+
+    /// Like [`Sublist::collect_family`], but takes a path for ordinary tokens.
+    pub(super) fn collect_as_written(&self, subject: &[u8], found: &mut impl Collect) -> usize {
         let index = self.index.read();
         let literal = index.literals.find(self.seed.hash(subject), |e| e.is(subject));
         if let Some(entry) = literal {

@@ -2,19 +2,19 @@
 //! MQTT clients, or for a stream's work on other subjects.
 
 use super::granted::Turn;
+use super::inboxes::Bound;
 use super::ops::Next;
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::broker::batch::Publisher;
 use crate::broker::{Batch, Matched, Post, Publication};
-use crate::conn::guards::may_be_order;
-use crate::conn::guards::{Reply, Rule, destinations, without_reply};
+use crate::conn::guards::{destinations, is_reserved as is_reserved_reply, may_be_order};
 use crate::conn::trace::{Asked, Changed};
 use crate::wire::mqtt::topic::is_reserved;
 use crate::wire::mqtt::wishes::{self, Wishes};
 use crate::wire::parser::parse_size;
 use crate::wire::subject::split_return_path;
-use crate::wire::{author, headers};
+use crate::wire::{author, headers, mark};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
@@ -70,6 +70,9 @@ impl Caller {
     ) -> Next {
         let authored = self.as_author(p).map(|headers| Changed::new(headers, p));
         let p = &authored.as_ref().map_or(*p, |changed| changed.publication(p));
+        let marked = self.with_own_trace_dest(batch, by, parts(p).0);
+        let marked = marked.map(|block| Changed::new(block, p));
+        let p = &marked.as_ref().map_or(*p, |changed| changed.publication(p));
         let (untraced, trace) = match self.asked(by, p) {
             Asked::Plain => (None, None),
             Asked::Untraced(headers) => (Some(Changed::new(headers, p)), None),
@@ -93,11 +96,11 @@ impl Caller {
         let changed = wishes.map(|wishes| Changed::new(wishes.live_headers(parts(p).0), p));
         let p = &changed.as_ref().map_or(*p, |changed| changed.publication(p));
         let confirms = wishes.is_some_and(|wishes| wishes.confirm);
-        match self.admit_asking(batch, by, p, confirms) {
+        match self.admit_asking(batch, by, p) {
             Err(refusal) => trace.iter().for_each(|trace| trace.refuse(&refusal)),
-            Ok((reply, result)) => {
-                let bare = without_reply(p);
-                let p = if reply == Reply::Remove { &bare } else { p };
+            Ok((bound, result)) => {
+                let (reply, p) = (p.reply, &bound.publication(p));
+                let bare = Publication { reply: b"", canonical: false, ..*p };
                 if state.verbose {
                     self.ok(batch);
                 }
@@ -114,7 +117,7 @@ impl Caller {
                     }
                 };
                 if !reached && wants_responders {
-                    self.nobody_responds(batch, subject, p.reply);
+                    self.nobody_responds(batch, subject, reply);
                 }
             }
         }
@@ -122,15 +125,13 @@ impl Caller {
         Next::Operation
     }
 
-    /// Checks the permissions for a message, on whose reply subject the server answers if it
-    /// `confirms`. Reports a violation, and returns its text.
+    /// Checks the permissions for a message. Reports a violation, and returns its text.
     fn admit_asking(
         &self,
         batch: &mut Batch,
         by: &Publisher<'_>,
         p: &Publication<'_>,
-        confirms: bool,
-    ) -> Result<(Reply, Rc<Matched>), String> {
+    ) -> Result<(Bound, Rc<Matched>), String> {
         let result = batch.admit(by, p).or_else(|result| {
             if self.is_granted(p, &result) {
                 return Ok(result);
@@ -138,27 +139,30 @@ impl Caller {
             self.client.refund(p.subject, parts(p).1.len());
             Err(self.publish_denied(batch, result.delivered_as(p.subject)))
         })?;
-        let (to, from) = (result.delivered_as(p.subject), self.guarded());
-        if let Some(refusal) = self.check_orders(p, &result) {
-            return Err(self.guard_refuses(batch, &refusal, to, p.reply));
+        if is_reserved_reply(p.reply) {
+            return Err(self.reply_denied(batch, p.reply));
         }
-        let is_foreign = || {
-            self.permissions.as_ref().is_some_and(|it| !from.may_get_response(it, p.reply))
-                && from.enforce(Rule::Reply, p.reply).is_some()
-        };
-        match self.check_reply(p, &result, by.now) {
-            Reply::Refuse => Err(self.reply_denied(batch, to, p.reply)),
-            _ if confirms && !p.reply.is_empty() && is_foreign() => {
-                Err(self.reply_denied(batch, to, p.reply))
-            }
-            reply => Ok((reply, result)),
+        let bound = self.permissions.as_ref().map(|user| self.bind(user, p, &result, by.now));
+        let bound = bound.unwrap_or_default();
+        if let Some(refusal) = self.check_orders(&bound.publication(p), &result) {
+            return Err(self.guard_refuses(
+                batch,
+                &refusal,
+                result.delivered_as(p.subject),
+                p.reply,
+            ));
         }
+        Ok((bound, result))
     }
 
     /// Has a message stored for MQTT clients. `subject` is the one that it is delivered as.
     fn keep_for_mqtt(&self, subject: &[u8], p: &Publication<'_>, wishes: Wishes) {
         let Some(devices) = self.ctx().devices.get().and_then(Weak::upgrade) else { return };
         let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
+        // An answer for one user is not kept for all subscribers.
+        if mark::has_path(subject) {
+            return;
+        }
         let ((headers, payload), reply) = (parts(p), p.reply);
         let message =
             Post { account: &self.account, to: subject, subject, reply, headers, payload };

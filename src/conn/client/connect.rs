@@ -3,7 +3,6 @@
 use super::session::Session;
 use super::{REDACTED, label_suffix, user_label};
 use crate::auth::authenticator::{Attempt, Decision, Identity, Mapping, Refusal, Verdict, Who};
-use crate::auth::permissions::Checker;
 use crate::base::secret::Secret;
 use crate::base::tasks;
 use crate::base::text::quote;
@@ -14,6 +13,7 @@ use crate::conn::context::Check;
 use crate::conn::input::until_closed;
 use crate::logging::redact::redact_connect;
 use crate::wire::connect::Connect;
+use crate::wire::mark::Mark;
 use crate::wire::parser::Limits;
 use crate::wire::x509::PeerCert;
 use std::sync::Arc;
@@ -340,9 +340,12 @@ impl Session {
             self.who.client.exceeds_account_connections();
             return Err(CloseReason::MaxAccountConnectionsExceeded);
         }
-        if let Some(permissions) = &proven.permissions {
-            self.drop_forbidden_subs(permissions);
+        // A user that a reload frees of its permissions still gets the answers on its path.
+        if proven.permissions.is_some() || self.who.endpoint.mark() != Mark::NONE {
+            self.set_mark(ctx.mark_of(&account, proven.who.lasting_name(), &self.who.endpoint));
         }
+        let user = || self.options.as_deref().and_then(claimed_user);
+        self.review_subs(proven.permissions.as_deref(), user);
         let now = ctx.hub.env.clock().now();
         self.who.endpoint.set_permissions(proven.permissions.clone(), now);
         self.who.account = account;
@@ -433,28 +436,6 @@ impl Session {
         match settings.authenticator.account_of(&options.nkey, &options.user) {
             Some(account) => account.unwrap_or(GLOBAL_ACCOUNT) != self.who.account.name,
             None => true,
-        }
-    }
-
-    fn drop_forbidden_subs(&self, permissions: &Checker) {
-        let client = &self.who.client;
-        for sub in self.who.endpoint.subs() {
-            let queue = (!sub.queue().is_empty()).then_some(sub.listed_queue());
-            if self.who.client.may_subscribe(permissions, sub.subject(), queue) {
-                continue;
-            }
-            client.drop_sub(&self.who.account, &sub);
-            let mut what = quote(sub.subject());
-            if let Some(queue) = queue {
-                what.push_str(&format!(" using queue {}", quote(queue)));
-            }
-            what.push_str(&format!(" (sid {})", quote(sub.sid())));
-            client.send_err(&format!("Permissions Violation for Subscription to {what}"));
-            let user = self.options.as_deref().and_then(claimed_user);
-            self.who.hub.log.info(format_args!(
-                "Removed sub {what} for {} - not authorized",
-                user.as_deref().unwrap_or("User \"N/A\""),
-            ));
         }
     }
 

@@ -5,6 +5,7 @@
 //! session.rs     the reader: a turn reads, parses and delivers; owns what only it needs
 //! ops.rs         what each operation does
 //! granted.rs     messages that only a grant allows
+//! inboxes.rs     the inboxes of a user, which nobody else hears
 //! connect.rs     CONNECT: options, authentication, account
 //! callout.rs     authentication by auth callout
 //! token.rs       authentication by the token of an identity provider
@@ -32,6 +33,7 @@ mod connect;
 mod granted;
 pub(crate) mod handshake;
 mod hook;
+mod inboxes;
 mod keepalive;
 mod leaf;
 mod member;
@@ -68,6 +70,7 @@ use crate::model::ClientInfo;
 use crate::operator::Profile;
 use crate::wire::connect::Connect;
 use crate::wire::info::Info;
+use crate::wire::mark;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -564,7 +567,7 @@ impl Owner for Client {
 
     fn sub_refused(&self, account: &Account, sub: &Arc<Subscription>) {
         self.drop_sub(account, sub);
-        let subject = crate::base::text::quote(sub.subject());
+        let subject = quote(mark::unmarked(sub.subject()).as_deref().unwrap_or(sub.subject()));
         self.send_err(&format!("Permissions Violation for Subscription to {subject}"));
         self.log_error(&format!(
             "Subscription Violation - Subject {subject} - not granted: a consumer delivers there what the user may not read"

@@ -9,9 +9,11 @@ use crate::base::text::quote;
 use crate::broker::{CloseReason, Post};
 use crate::conn::context::Context;
 use crate::conn::timers::{Due, Kind};
+use crate::model::short_hash;
 use crate::wire::mqtt::Version;
 use crate::wire::mqtt::answer::{code, connack};
 use crate::wire::mqtt::wishes::Wishes;
+use crate::wire::subject::token_at;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -153,14 +155,19 @@ impl Client {
     }
 
     /// Whether permissions allow a subscription. Internal MQTT deliver subjects need no `allow`
-    /// entry, but `deny` applies to them.
+    /// entry, but `deny` applies to them. Topics cannot have a mark, since responders find them in a
+    /// property. So `$CAN.inbox` gives an MQTT client those under its response information.
     pub(super) fn may_subscribe(
         &self,
         permissions: &Checker,
         subject: &[u8],
         queue: Option<&[u8]>,
     ) -> bool {
-        let own = self.speaks_mqtt() && DELIVERIES.iter().any(|inbox| subject.starts_with(inbox));
+        let is_of_session = |mqtt: &Said| token_at(subject, 2) == short_hash(&mqtt.id).as_bytes();
+        let own = self.speaks_mqtt()
+            && (DELIVERIES.iter().any(|inbox| subject.starts_with(inbox))
+                || permissions.has_inbox(subject)
+                    && self.ctl().mqtt.as_deref().is_some_and(is_of_session));
         match own {
             true => !permissions.denies_subscribe(subject, queue),
             false => permissions.can_subscribe(subject, queue),

@@ -3,6 +3,7 @@
 use super::asking::may_ask;
 use super::granted::Turn;
 use super::session::{Caller, Leaving, State};
+use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::base::text::quote;
 use crate::broker::batch::Publisher;
@@ -10,9 +11,10 @@ use crate::broker::endpoint::flag;
 use crate::broker::no_responders;
 use crate::broker::sub::listed_queue;
 use crate::broker::{Batch, CloseReason, Matched, Post, Publication, Subscription};
-use crate::conn::guards::{Guarded, Refusal, Reply, Rule, Sent, is_reserved, without_reply};
+use crate::conn::guards::{Guarded, Refusal, Rule, Sent, is_reserved};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::subject;
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -93,17 +95,46 @@ impl Caller {
         p: &Publication<'_>,
         result: Rc<Matched>,
     ) {
-        if let Some(refusal) = self.check_orders(p, &result) {
-            self.guard_refuses(batch, &refusal, result.delivered_as(p.subject), p.reply);
+        if is_reserved(p.reply) {
+            self.reply_denied(batch, p.reply);
             return;
         }
-        match self.check_reply(p, &result, by.now) {
-            Reply::Keep => {}
-            Reply::Remove => return self.publish_without_reply(state, batch, by, p, result),
-            Reply::Refuse => {
-                self.reply_denied(batch, result.delivered_as(p.subject), p.reply);
-                return;
+        let turn = Turn { batch, by, data };
+        match &self.permissions {
+            // Only a reply subject or an inbox in the body needs binding.
+            Some(user) if !p.reply.is_empty() || user.has_inboxes() => {
+                self.publish_bound(state, turn, user, p, result);
             }
+            _ => self.publish_checked(state, turn, p, p.reply, result),
+        }
+    }
+
+    #[inline(never)]
+    fn publish_bound(
+        &self,
+        state: &State,
+        turn: Turn<'_>,
+        user: &Checker,
+        p: &Publication<'_>,
+        result: Rc<Matched>,
+    ) {
+        let bound = self.bind(user, p, &result, turn.by.now);
+        self.publish_checked(state, turn, &bound.publication(p), p.reply, result);
+    }
+
+    /// Delivers a message unless a guard refuses it. `reply` is its reply subject as the client wrote it.
+    #[inline(always)]
+    fn publish_checked(
+        &self,
+        state: &State,
+        Turn { batch, by, data }: Turn<'_>,
+        p: &Publication<'_>,
+        reply: &[u8],
+        result: Rc<Matched>,
+    ) {
+        if let Some(refusal) = self.check_orders(p, &result) {
+            self.guard_refuses(batch, &refusal, result.delivered_as(p.subject), reply);
+            return;
         }
         if state.verbose {
             self.ok(batch);
@@ -112,20 +143,22 @@ impl Caller {
         if !wants_responders || batch.has_responder(by, p.subject, &result) {
             batch.deliver(by, p, result);
         } else if !batch.deliver_now(by, p, result.clone(), data) {
-            self.lacks_responders(batch, result.delivered_as(p.subject), p);
+            let subject = result.delivered_as(p.subject);
+            if !self.is_held(subject, p) {
+                self.nobody_responds(batch, subject, reply);
+            }
         }
     }
 
-    /// Handles a request that nobody got. `subject` is the one that it was delivered as.
+    /// Whether the cluster takes over a request that nobody got. `subject` is the one that it was
+    /// delivered as.
     #[cold]
-    fn lacks_responders(&self, batch: &mut Batch, subject: &[u8], p: &Publication<'_>) {
+    fn is_held(&self, subject: &[u8], p: &Publication<'_>) -> bool {
         let (account, reply, payload) = (&self.account, p.reply, p.payload);
         let request = Post { account, to: subject, subject, reply, headers: b"", payload };
         // The server publishes a held request again, so it must not carry a client's headers.
         let is_plain = subject == p.subject && p.header_size.is_empty();
-        if !is_plain || !self.ctx().hub.cluster_holds(&request) {
-            self.nobody_responds(batch, subject, reply);
-        }
+        is_plain && self.ctx().hub.cluster_holds(&request)
     }
 
     #[inline(always)]
@@ -142,57 +175,15 @@ impl Caller {
         self.guarded().check_orders(user, &Sent { to, header_size, payload, may_be_relayed })
     }
 
-    /// Checks the reply subject of an admitted message.
-    #[inline(always)]
-    pub(super) fn check_reply(&self, p: &Publication<'_>, result: &Matched, now: Mono) -> Reply {
-        if p.reply.is_empty() {
-            return Reply::Keep;
-        }
-        if is_reserved(p.reply) {
-            return Reply::Refuse;
-        }
-        let Some(user) = &self.permissions else { return Reply::Keep };
-        let from = self.guarded();
-        match from.may_get_response(user, p.reply) {
-            true => Reply::Keep,
-            false => from.check_foreign_reply(user, result.delivered_as(p.subject), p.reply, now),
-        }
-    }
-
-    #[cold]
-    fn publish_without_reply(
-        &self,
-        state: &State,
-        batch: &mut Batch,
-        by: &Publisher<'_>,
-        p: &Publication<'_>,
-        result: Rc<Matched>,
-    ) {
-        if state.verbose {
-            self.ok(batch);
-        }
-        // The client gets no error, so the log must explain why its ack is missing.
-        const REMOVED: &str = "Reply subject removed from a message";
-        if self.ctx().first_in_a_while(REMOVED) {
-            let refusal = Refusal { rule: Rule::Reply, subject: p.reply.to_vec() };
-            self.client.log_warn(&format!("{REMOVED} by the {refusal}"));
-        }
-        batch.deliver(by, &without_reply(p), result);
-    }
-
     /// Reports a publish permissions violation; returns the error text.
     #[cold]
     pub(super) fn publish_denied(&self, batch: &mut Batch, subject: &[u8]) -> String {
         self.violation(batch, Rule::Target, subject, "")
     }
 
-    /// Reports the forbidden reply subject of a message to `to`; returns the error text.
+    /// Reports a reply subject that only servers may use; returns the error text.
     #[cold]
-    pub(super) fn reply_denied(&self, batch: &mut Batch, to: &[u8], reply: &[u8]) -> String {
-        if !is_reserved(reply) {
-            let refusal = Refusal { rule: Rule::Reply, subject: reply.to_vec() };
-            return self.guard_refuses(batch, &refusal, to, reply);
-        }
+    pub(super) fn reply_denied(&self, batch: &mut Batch, reply: &[u8]) -> String {
         self.violation(batch, Rule::Reply, reply, "")
     }
 
@@ -254,10 +245,8 @@ impl Caller {
     /// Sends a no-responders status (503) to the requester's reply subscription.
     #[cold]
     pub(super) fn nobody_responds(&self, batch: &mut Batch, subject: &[u8], reply: &[u8]) {
-        let is_own = |sub: &Arc<Subscription>| {
-            sub.queue().is_empty() && sub.endpoint().as_ptr() == Arc::as_ptr(&self.endpoint)
-        };
-        let own = self.account.sublist.find(reply, is_own);
+        let own =
+            self.account.own_subscription(&self.endpoint, reply, |sub| sub.queue().is_empty());
         if let Some(status) = own.and_then(|sub| no_responders::status(&sub, subject, reply)) {
             batch.control(&self.endpoint, &status);
         }
@@ -345,11 +334,14 @@ impl Caller {
             _ => return self.bad_args("processSub", line),
         };
         state.active = true;
-        if let Err(problem) = self.may_subscribe(state, subject, queue) {
-            problem.report(self, batch, subject, queue, sid);
-            return Flow::Continue(());
-        }
-        let sub = Subscription::new(Arc::downgrade(&self.endpoint), subject, queue, sid);
+        let held = match self.may_subscribe(state, subject, queue) {
+            Ok(held) => held,
+            Err(problem) => {
+                problem.report(self, batch, subject, queue, sid);
+                return Flow::Continue(());
+            }
+        };
+        let sub = Subscription::new(Arc::downgrade(&self.endpoint), &held, queue, sid);
         let sub = Arc::new(sub);
         // The client may reuse an auto-unsubscribed sid before the publisher has removed it.
         if state.has_maxima
@@ -376,15 +368,19 @@ impl Caller {
         Flow::Continue(())
     }
 
-    fn may_subscribe(&self, state: &State, subject: &[u8], queue: &[u8]) -> Result<(), Refused> {
-        let group = (!queue.is_empty()).then_some(queue);
+    /// The subject under which the server holds this subscription, if it is allowed.
+    fn may_subscribe<'a>(
+        &self,
+        state: &State,
+        subject: &'a [u8],
+        queue: &[u8],
+    ) -> Result<Cow<'a, [u8]>, Refused> {
+        let (group, mut held) = ((!queue.is_empty()).then_some(queue), subject.into());
         if queue == SYSTEM_QUEUE {
             return Err(Refused::Permissions);
         }
         if let Some(permissions) = &self.permissions {
-            if !self.client.may_subscribe(permissions, subject, group) {
-                return Err(Refused::Permissions);
-            }
+            held = self.held_subject(permissions, subject, group).ok_or(Refused::Permissions)?;
             if permissions.needs_delivery_filter(subject, group) {
                 self.endpoint.set_flag(flag::DENY_FILTER, true);
             }
@@ -397,7 +393,7 @@ impl Caller {
         if state.max_subs.is_some_and(|max| self.endpoint.subs_len() >= max) {
             return Err(Refused::Count);
         }
-        Ok(())
+        Ok(held)
     }
 
     /// Subscribes a client of another protocol, unless `sid` is already in use. Returns whether the

@@ -22,6 +22,7 @@ use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
 use crate::broker::holds::Holding;
 use crate::broker::rounds::UnderWay;
+use crate::broker::user_path::Beacon;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Kind, Workspace};
 use crate::conn::context::{Context, Phase};
 use crate::conn::input::{Done, Input, await_link, poll_once};
@@ -51,6 +52,7 @@ pub(crate) struct Caller {
     pub(crate) account: Arc<Account>,
     pub(super) permissions: Option<Arc<Checker>>,
     pub(super) uncached: bool,
+    pub(super) beacon: Beacon,
 }
 
 impl Caller {
@@ -185,6 +187,7 @@ impl Session {
             endpoint: client.endpoint.clone(),
             account: client.account(),
             permissions: None,
+            beacon: Beacon::default(),
             uncached: ctx.hub.no_match_cache.load(Ordering::Relaxed),
             client,
         };

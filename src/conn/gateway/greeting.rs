@@ -100,6 +100,7 @@ impl Gateway {
         self.log_debug(&format!("Gateway connect protocol sent to {:?}", target.remote.name));
         self.endpoint.set_flag(flag::HEADERS, info.headers && !options.no_header_support);
         trace::note_proto(&self.endpoint, info.proto);
+        self.endpoint.set_flag(flag::PATHS, info.user_paths);
         self.endpoint.set_flag(flag::ORIGINS, info.gateway_origins);
         self.wants.lock().told = info.gateway_iom;
         let id = info.server_id.clone();

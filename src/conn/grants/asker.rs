@@ -21,10 +21,6 @@ use std::time::Duration;
 
 /// How long the server waits for JetStream. Most clients wait five seconds in all.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// A cluster may wait almost that long for the consumers of a list.
-const LIST_PATIENCE: Duration = Duration::from_millis(4800);
-/// Stands in information for the inbox of another user.
-const HIDDEN_INBOX: &str = "_HIDDEN";
 /// How many requests are under way at once.
 const WINDOW: usize = 16;
 /// The API's page sizes for names, for information, and for subjects.
@@ -147,36 +143,6 @@ impl Asker {
         }
         let answer = self.ask(format!("CONSUMER.INFO.{stream}.{name}"), Vec::new()).await;
         read::<Info>(answer.as_deref()).map(|info| (info.config, answer.unwrap_or_default()))
-    }
-
-    /// Answers with the information on a consumer, or with a list. Whoever knew the inbox of a push
-    /// consumer could subscribe there, so it is left only in those that the user may use.
-    pub(super) async fn consumers(
-        &self,
-        holder: Holder<'_>,
-        creator: &str,
-        stream: &str,
-        to: &str,
-        body: &[u8],
-    ) -> Result<Finding, ApiError> {
-        let patience = if to.starts_with("CONSUMER.LIST.") { LIST_PATIENCE } else { PATIENCE };
-        let answer = self.send(to, b"", body).ok_or(CLUSTER_NOT_AVAIL)?.next(patience).await;
-        let mut answer = Value::from(read_object(answer.map(|it| it.payload).as_deref())?);
-        let hide = |info: &mut Value| {
-            let name = info["name"].as_str().unwrap_or_default();
-            let is_own = info["config"]["metadata"][CREATED_BY] == creator
-                || holder.grants.consumes(stream.as_bytes(), name.as_bytes());
-            if let Some(to) = info.pointer_mut("/config/deliver_subject").filter(|_| !is_own)
-                && to.as_str().is_some_and(|to| to.starts_with('_'))
-            {
-                *to = HIDDEN_INBOX.into();
-            }
-        };
-        match answer.get_mut("consumers") {
-            Some(Value::Array(all)) => all.iter_mut().for_each(hide),
-            _ => hide(&mut answer),
-        }
-        Ok(Finding::Answer(json::compact(&answer)))
     }
 
     /// Looks for the next message in each filter. The get that goes on names the subject of the first, so

@@ -10,7 +10,7 @@ use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig};
 use crate::wire::subject;
 
 /// The key of the metadata that marks a temporary consumer as its user's.
-pub(super) const CREATED_BY: &str = "created_by";
+const CREATED_BY: &str = "created_by";
 /// The extensions that an owner may use. Dead letters hold only what the consumer's filters allow.
 const EXTENSIONS: [&str; 2] = ["ext.dead_letter", "ext.max_ack_pending_per_subject"];
 /// The longest inactive threshold of a temporary consumer, in nanoseconds.
@@ -119,8 +119,9 @@ impl Holder<'_> {
     /// user could publish there itself.
     pub(super) fn check_target(self, to: &str) -> Result<(), Refused> {
         let bytes = to.as_bytes();
-        let is_inbox =
-            (to.starts_with('_') || subject::is_named_inbox(bytes)) && self.user.can_receive(bytes);
+        let is_inbox = self.user.has_inbox(bytes)
+            || (to.starts_with('_') || subject::is_named_inbox(bytes))
+                && self.user.can_receive(bytes);
         let is_usable = to.len() <= MAX_CONFIG_SUBJECT
             && subject::is_valid_publish_subject(bytes)
             && !is_reserved(bytes);

@@ -2,7 +2,6 @@
 
 use super::filters::or_all;
 use super::{Decision, Holder, Judged, Question, Refused, decode, is_name, require};
-use crate::base::json;
 use crate::model::api::{GetRequest, InfoRequest, ListRequest};
 
 /// A get of one message that may lie in any of several filters, or in none.
@@ -122,11 +121,7 @@ impl Holder<'_> {
         };
         require(shows_some, &["info", stream.unwrap_or("*")])?;
         let request @ ListRequest { offset: _, subject: _ } = decode(body, &[])?;
-        let is_observer = |stream: &&str| !self.grants.consumes(stream.as_bytes(), b"");
-        if let Some(stream) = stream.filter(|_| shows_all && is_detailed).filter(is_observer) {
-            let (to, body) = (format!("CONSUMER.LIST.{stream}"), json::compact(&request));
-            return Ok(Decision::Ask(Question::Consumers { stream: stream.to_owned(), to, body }));
-        } else if shows_all {
+        if shows_all {
             return Ok(Decision::send(&request));
         }
         let stream = stream.map(str::to_owned);

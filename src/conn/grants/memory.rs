@@ -21,12 +21,8 @@ pub(in crate::conn) struct Memory {
 
 impl Memory {
     pub(in crate::conn) fn new(hub: &Arc<Hub>, account: &Arc<Account>, who: Who) -> Self {
-        let identity = match &who {
-            Who::User(name) => format!("user {name}"),
-            Who::Nkey(key) | Who::Jwt(key) => format!("key {key}"),
-            // Users without a name may differ in their grants, so each connection stands alone.
-            _ => format!("connection {}", hub.rng().letters(22)),
-        };
+        let identity =
+            who.lasting_name().unwrap_or_else(|| format!("connection {}", hub.rng().letters(22)));
         Self {
             hub: hub.clone(),
             account: account.clone(),
@@ -68,9 +64,6 @@ impl Memory {
             Question::Message(search) => asker.search(holder, search, headers).await,
             Question::Subjects(subjects) => asker.subjects(subjects).await,
             Question::List(listing) => asker.list(holder, listing).await,
-            Question::Consumers { stream, to, body } => {
-                asker.consumers(holder, &self.creator, &stream, &to, &body).await
-            }
             Question::Owner { stream, name, verb } => {
                 let config = asker.consumer(&stream, &name).await;
                 config.map(|(config, info)| {

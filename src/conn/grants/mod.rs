@@ -105,15 +105,6 @@ pub enum Question {
     Subjects(Subjects),
     /// The streams or consumers that the user has grants for.
     List(Listing),
-    /// Information on consumers that the user may see but not use, so that it must not learn their inboxes.
-    Consumers {
-        /// Their stream.
-        stream: String,
-        /// The subject of the request, after `$JS.API.`.
-        to: String,
-        /// Its body.
-        body: Vec<u8>,
-    },
 }
 
 /// Why a message is refused, for its sender and the log.
@@ -346,12 +337,7 @@ impl<'a> Holder<'a> {
                 self.create(stream, name, filter, body, creator)
             }
             R::ConsumerInfo => {
-                if consumes() || !grants.shows_consumer(stream, name) {
-                    return or_temporary(consumes(), "consume", &[]);
-                }
-                let (stream, to) = (stream.to_owned(), to.to_owned());
-                pass_with(&[], body)?;
-                Ok(Decision::Ask(Question::Consumers { stream, to, body: Vec::new() }))
+                or_temporary(consumes() || grants.shows_consumer(stream, name), "consume", &[])
             }
             R::Pull => or_temporary(consumes(), "consume", &PULL_FIELDS),
             R::ConsumerDelete => or_temporary(grants.owns(stream, name), "own", &[]),

@@ -9,14 +9,14 @@ mod replies;
 mod targets;
 
 pub(super) use orders::may_be_order;
-pub(super) use replies::{Reply, destinations, is_reserved, without_reply};
-pub(super) use targets::{Sent, republished};
+pub(super) use replies::{destinations, is_reserved};
+pub(super) use targets::{Sent, republished, request_of};
 
 use super::Context;
 use crate::base::json;
 use crate::base::text::quote;
 use crate::broker::endpoint::flag;
-use crate::broker::{Account, Batch, Endpoint, Subscription};
+use crate::broker::{Account, Batch, Endpoint};
 use crate::model::api::errors::{self, ApiError};
 use crate::wire::line::{Arg, Link, Sizes, client_message};
 use crate::wire::{ack, subject};
@@ -29,14 +29,14 @@ const QUOTED_MAX: usize = 256;
 /// A connection whose messages are checked.
 pub(super) struct Guarded<'a> {
     pub ctx: &'a Context,
-    pub account: &'a Account,
+    pub account: &'a Arc<Account>,
     pub endpoint: &'a Arc<Endpoint>,
 }
 
 /// What a message must not have the server do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Respond where the user has no rights.
+    /// Send an answer to others, where the user may not publish.
     Reply,
     /// Deliver or republish to a subject that the user is denied.
     Target,
@@ -57,8 +57,8 @@ impl std::fmt::Display for Refusal {
         let (name, before, after) = match self.rule {
             Rule::Reply => (
                 "reply subjects",
-                "the user has no permission for",
-                "and others may listen there: allow publishing there, or use an inbox that begins with _",
+                "the user may not publish to",
+                "so others who listen there would get no answers: allow publishing there if they need them",
             ),
             Rule::Target => (
                 "targets",
@@ -88,11 +88,15 @@ pub(super) fn takes_status(to: &[u8]) -> bool {
 }
 
 impl Guarded<'_> {
+    fn only_warns(&self) -> bool {
+        self.ctx.settings.load().options.guards_only_warn
+    }
+
     /// The refusal of a message that breaks `rule`, unless guards only warn.
     #[cold]
     pub(super) fn enforce(&self, rule: Rule, subject: &[u8]) -> Option<Refusal> {
         let refusal = Refusal { rule, subject: subject.to_vec() };
-        if !self.ctx.settings.load().options.guards_only_warn {
+        if !self.only_warns() {
             return Some(refusal);
         }
         if self.ctx.first_in_a_while(&format!("{rule:?} in {}", self.account.name))
@@ -135,10 +139,10 @@ impl Guarded<'_> {
     /// `reply`.
     pub(super) fn answer(&self, reply: &[u8], headers: &[u8], body: &[u8], batch: &mut Batch) {
         let Ok(address) = Arg::new(reply) else { return };
-        let is_own =
-            |sub: &Arc<Subscription>| sub.endpoint().as_ptr() == Arc::as_ptr(self.endpoint);
         let at_home = subject::split_return_path(reply).map_or(reply, |(_, reply)| reply);
-        let Some(sub) = self.account.sublist.find(at_home, is_own) else { return };
+        let Some(sub) = self.account.own_subscription(self.endpoint, at_home, |_| true) else {
+            return;
+        };
         if !headers.is_empty() && self.endpoint.flags() & flag::HEADERS == 0 {
             return;
         }

@@ -1,238 +1,94 @@
-//! The guard for reply subjects: the server responds only where its user has rights.
+//! The guard for reply subjects: an answer reaches only whoever asked, unless that user may publish
+//! to the reply subject. `broker::user_path` leads it there.
 
 use super::{Guarded, Rule};
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
+use crate::broker::Account;
 use crate::broker::acknowledger::split_repeat;
 use crate::broker::endpoint::flag;
-use crate::broker::sublist::Collect;
-use crate::broker::{Account, Endpoint, Publication, Subscription};
-use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
+use crate::broker::user_path::Beacon;
+use crate::wire::mark::{self, Joined};
 use crate::wire::subject;
-use smallvec::SmallVec;
-use std::sync::Arc;
 
-/// Prefixes of the requests that servers answer.
-pub(super) const APIS: [&[u8]; 3] = [b"$JS.", b"$JSC.", b"$SYS."];
-/// Prefixes of key-value and object stores, which are streams wherever they are.
-const BUCKETS: [&[u8]; 2] = [b"$KV.", b"$O."];
-/// Prefixes of the reply subjects on which the servers behind a leaf node wait.
-const OF_SERVERS: [&[u8]; 4] = [b"$JS.FC.", b"$JSC.", b"$NRG.", b"$SYS._INBOX"];
-/// The end of a fast batch's reply subjects. They control the batch, so they cannot be dropped.
-const FAST_BATCH: &[u8] = b".$FI";
-/// Most service imports to follow for one message.
-const IMPORTS_MAX: usize = 64;
-/// Most subscribers of a reply subject among which to look for another connection of the user.
-const CLIENTS_MAX: usize = 8;
-
-/// What to do about the reply subject of a message, the mildest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reply {
-    /// Deliver the message as it is.
-    Keep,
-    /// Deliver the message without it, so that a publisher that ignores acks loses nothing.
-    Remove,
-    /// Refuse the message.
-    Refuse,
-}
-
-/// Who responds to a message. Of several responders, the greatest counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Responder {
-    /// Clients, if anybody. Their own permissions apply.
-    Clients,
-    Stream,
-    Api,
-}
-
-/// The subscribers of a subject.
-struct Subscribers<'a> {
-    caller: &'a Arc<Endpoint>,
-    has_caller: bool,
-    has_servers: bool,
-    services: SmallVec<[Arc<Endpoint>; 2]>,
-    /// The first few of the other clients.
-    clients: SmallVec<[Arc<Endpoint>; CLIENTS_MAX]>,
-}
-
-impl Collect for Subscribers<'_> {
-    fn plain(&mut self, subs: &[Arc<Subscription>]) {
-        for sub in subs {
-            if std::ptr::eq(sub.endpoint().as_ptr(), Arc::as_ptr(self.caller)) {
-                self.has_caller = true;
-            } else if sub.kind().is_server() {
-                self.has_servers = true;
-            } else if let Some(to) = sub.endpoint().upgrade() {
-                match to.service() {
-                    Some(_) => self.services.push(to),
-                    None if self.clients.len() < CLIENTS_MAX => self.clients.push(to),
-                    None => {}
-                }
-            }
-        }
-    }
-
-    fn group(&mut self, subs: &[Arc<Subscription>]) {
-        self.plain(subs);
-    }
-}
+/// Prefixes of the inboxes of the servers behind a leaf node.
+const OF_SERVERS: [&[u8]; 6] =
+    [b"_INBOX", b"$JS.FC.", b"$JSC.", b"$NRG.", b"$SYS._INBOX", b"$MQTT.JSA."];
 
 impl Guarded<'_> {
-    /// Whether the server may publish to `reply` for this user.
-    pub(crate) fn may_get_response(&self, user: &Checker, reply: &[u8]) -> bool {
-        // Nearly all requests end here.
-        if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
-            return true;
-        }
-        if self.endpoint.kind.is_server() && OF_SERVERS.iter().any(|own| reply.starts_with(own)) {
-            return user.can_subscribe(reply, None);
-        }
-        // A leaf node that keeps its MQTT sessions here waits for the API's responses there.
-        let is_mqtt_inbox =
-            |to: &[u8]| self.endpoint.kind.is_server() && to.starts_with(b"$MQTT.JSA.");
-        let allows = |to: &[u8]| {
-            (user.can_publish(to) || self.is_inbox(user, to))
-                && (!user.denies_publish_as_copy(to) || is_mqtt_inbox(to))
-        };
-        // Mappings apply to API responses, but not to acks and deliveries.
-        let mapped = destinations(self.account, reply).unwrap_or_default();
-        allows(reply) && mapped.iter().all(|to| allows(to))
-    }
-
-    /// Whether `reply` is an inbox of the user. Most users may not publish to their own, so it is
-    /// enough that they listen there, and that no stream or API does.
-    fn is_inbox(&self, user: &Checker, reply: &[u8]) -> bool {
-        if !user.can_receive(reply) {
-            return false;
-        }
-        if !reply.starts_with(b"_") && user.denies_publish(reply) {
-            return self.is_private_inbox(user, reply);
-        }
-        let found = self.subscribers(self.account, reply);
-        // A leaf node's subscriptions may be on their way, or at another server of the cluster.
-        let listens = user.lists_subscriptions()
-            || found.has_caller
-            || self.endpoint.kind.is_server()
-            || found.clients.iter().any(|client| client.has_permissions(user));
-        listens && self.responder(self.account, reply, &found, &mut 0) == Responder::Clients
-    }
-
-    /// Whether `to` is an inbox of the user although a `deny` names it, as one does that keeps users
-    /// from forging each other's answers. A subject that the user may only read looks the same, but it
-    /// has another name, and others listen there.
-    pub(super) fn is_private_inbox(&self, user: &Checker, to: &[u8]) -> bool {
-        let is_alone =
-            || user.has_private_inbox() && !self.account.has_other_listeners(to, self.endpoint);
-        user.can_receive(to) && (subject::is_named_inbox(to) || is_alone()) && !self.is_served(to)
-    }
-
-    /// Checks a message to `to` whose reply subject the user has no rights to.
-    #[cold]
-    pub(crate) fn check_foreign_reply(
+    /// What takes the place of the user's `reply`, so that only the user gets the answers; `None` if
+    /// it stays. `beacon` is the connection's.
+    #[inline]
+    pub(crate) fn bound_reply(
         &self,
         user: &Checker,
-        to: &[u8],
         reply: &[u8],
+        beacon: &Beacon,
         now: Mono,
-    ) -> Reply {
-        let found = self.subscribers(self.account, to);
-        let is_barred =
-            || !reply.starts_with(b"_") && user.denies_publish(reply) || self.is_served(reply);
-        let verdict = match self.responder(self.account, to, &found, &mut 0) {
-            // By answering its own request, the user could publish there.
-            Responder::Clients if user.may_respond_to(to) && is_barred() => Reply::Remove,
-            Responder::Clients => Reply::Keep,
-            Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,
-            // A service passes a request on. `allow_responses` counts that as its response.
-            _ if self.endpoint.reply_allowed(reply, now) => Reply::Keep,
-            Responder::Api => Reply::Refuse,
-            // A publisher that waits for the ack in vain would store its message again.
-            Responder::Stream if self.account.sublist.has_interest_of(reply, self.endpoint) => {
-                Reply::Refuse
+    ) -> Option<Joined> {
+        if !mark::is_marked_inbox(reply) {
+            if user.has_inbox(reply) {
+                let marked = self.endpoint.mark().on_inbox(reply);
+                if !self.passes_on(user, reply, &marked) {
+                    return Some(marked);
+                }
+            } else if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
+                return None;
             }
-            Responder::Stream => Reply::Remove,
-        };
-        match verdict {
-            Reply::Keep => Reply::Keep,
-            _ => self.enforce(Rule::Reply, reply).map_or(Reply::Keep, |_| verdict),
         }
+        self.bound_by_path(user, reply, beacon, now)
     }
 
-    /// Whether a stream or an API takes messages that are published to `subject`.
-    fn is_served(&self, subject: &[u8]) -> bool {
-        let all = destinations(self.account, subject).unwrap_or_else(|| vec![subject.to_vec()]);
-        all.iter().any(|to| {
-            let found = self.subscribers(self.account, to);
-            self.responder(self.account, to, &found, &mut 0) != Responder::Clients
-        })
+    /// Whether a user with `$CAN.inbox` passes on the request of another, whose inbox is `reply`. Its
+    /// own inbox of that name, `marked`, comes first: a caller must not draw its answers away.
+    fn passes_on(&self, user: &Checker, reply: &[u8], marked: &[u8]) -> bool {
+        let may_answer = user.publishes_to_inboxes() && user.can_publish(reply)
+            || self.endpoint.flags() & flag::TRACK_REPLIES != 0
+                && self.endpoint.awaits_reply(reply);
+        may_answer && !self.account.is_inbox_in_use(marked)
     }
 
-    /// Whether a stream acknowledges messages to the mapped subject `to`.
-    pub(super) fn is_stored(&self, to: &[u8]) -> bool {
-        let found = self.subscribers(self.account, to);
-        self.responder(self.account, to, &found, &mut 0) == Responder::Stream
-    }
-
-    fn subscribers(&self, account: &Account, to: &[u8]) -> Subscribers<'_> {
-        let (caller, services, clients) = (self.endpoint, SmallVec::new(), SmallVec::new());
-        let mut found =
-            Subscribers { caller, has_caller: false, has_servers: false, services, clients };
-        account.sublist.collect(to, &mut found);
-        found
-    }
-
-    /// Who responds to the mapped subject `to`, whose subscribers are `found`. `followed` counts
-    /// the imports so far.
-    fn responder(
+    #[inline(never)]
+    fn bound_by_path(
         &self,
-        account: &Account,
-        to: &[u8],
-        found: &Subscribers<'_>,
-        followed: &mut usize,
-    ) -> Responder {
-        if *followed > IMPORTS_MAX || APIS.iter().any(|api| to.starts_with(api)) {
-            return Responder::Api;
-        }
-        let mut services = found.services.iter().filter_map(|one| one.service()?.upgrade());
-        let is_stream = BUCKETS.iter().any(|bucket| to.starts_with(bucket))
-            || services.any(|service| service.acknowledger(to).is_some())
-            || found.has_servers && self.ctx.hub.cluster_acknowledger(&account.name, to).is_some();
-        let mut responder = if is_stream { Responder::Stream } else { Responder::Clients };
-        if found.services.iter().any(|one| one.flags() & flag::RELAY != 0) {
-            for import in account.imports().iter() {
-                let Some((exporter, target)) = self.follow(import, to) else { continue };
-                *followed += 1;
-                for to in destinations(&exporter, &target).unwrap_or_else(|| vec![target]) {
-                    let found = self.subscribers(&exporter, &to);
-                    responder = responder.max(self.responder(&exporter, &to, &found, followed));
-                }
-                if *followed > IMPORTS_MAX {
-                    return Responder::Api;
-                }
-            }
-        }
-        responder
-    }
-
-    /// The account and subject that `import` relays a request to, if it covers the subject `to`.
-    fn follow(&self, import: &Import, to: &[u8]) -> Option<(Arc<Account>, Vec<u8>)> {
-        let ImportKind::Service { .. } = import.kind else { return None };
-        let subjects = ImportedSubjects::new(import).ok()?;
-        if !subject::matches(to, subjects.here.as_bytes()) {
+        user: &Checker,
+        reply: &[u8],
+        beacon: &Beacon,
+        now: Mono,
+    ) -> Option<Joined> {
+        let (bare, endpoint) = (mark::bare(reply), self.endpoint);
+        let is_inbox = endpoint.mark().is_on_inbox(bare)
+            || endpoint.kind.is_server()
+                && OF_SERVERS.iter().any(|own| bare.starts_with(own))
+                && user.can_subscribe(bare, None);
+        // Mappings apply to API responses, but not to acks and deliveries.
+        let is_open = || {
+            let mapped = || destinations(self.account, bare).unwrap_or_default();
+            user.lets_client_publish(bare) && mapped().iter().all(|to| user.lets_client_publish(to))
+        };
+        if is_inbox || is_open() {
             return None;
         }
-        Some((self.ctx.accounts.get(&import.account)?, subjects.target(to)?))
+        // A service passes a request on. The answers go where its own would.
+        if let Some(paths) = endpoint.open_request(bare, now)
+            && !self.account.listens_by_name(bare, endpoint)
+        {
+            return (!paths.is_empty()).then(|| mark::join(&[&paths, bare]));
+        }
+        if self.only_warns() {
+            if self.account.has_other_listeners(bare, endpoint) {
+                self.enforce(Rule::Reply, bare);
+            }
+            return None;
+        }
+        beacon.light(self.account, endpoint);
+        Some(endpoint.mark().path_to(reply))
     }
 }
 
 /// The subjects that the account's mappings may turn `to` into; `None` if none applies.
 pub(crate) fn destinations(account: &Account, to: &[u8]) -> Option<Vec<Vec<u8>>> {
     account.mappings()?.destinations(to)
-}
-
-/// The message without its reply subject.
-pub(crate) fn without_reply<'a>(p: &Publication<'a>) -> Publication<'a> {
-    Publication { reply: b"", canonical: false, ..*p }
 }
 
 /// Whether only servers may use this reply subject.
@@ -243,5 +99,6 @@ pub(crate) fn is_reserved(reply: &[u8]) -> bool {
         && (reply.starts_with(b"_R_.")
             || reply.len() > ACK.len() && reply.starts_with(ACK)
             || subject::is_gateway_reply(reply)
+            || mark::has_path(reply)
             || split_repeat(reply).is_some())
 }

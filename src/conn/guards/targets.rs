@@ -2,7 +2,7 @@
 //!
 //! `allow` lists do not count for targets: they seldom name the subjects that consumers deliver to.
 
-use super::replies::{APIS, destinations};
+use super::replies::destinations;
 use super::{Guarded, Refusal, Rule};
 use crate::auth::permissions::Checker;
 use crate::base::json::Decoder;
@@ -15,11 +15,15 @@ use crate::model::api::{ApiRequest, Names};
 use crate::model::{RePublish, StreamConfig, StreamSource, SubjectTransformConfig};
 use crate::wire::mqtt::topic::copies_of;
 use crate::wire::parser::parse_size;
-use crate::wire::subject;
 use crate::wire::transform::Transform;
+use crate::wire::{mark, subject};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+/// Prefixes of the requests that servers answer.
+const APIS: [&[u8]; 3] = [b"$JS.", b"$JSC.", b"$SYS."];
+/// Prefixes of key-value and object stores, which are streams wherever they are.
+const BUCKETS: [&[u8]; 2] = [b"$KV.", b"$O."];
 /// Prefixes of the deliver subjects that the servers behind a leaf node choose.
 const OF_SERVERS: [&[u8]; 4] = [b"$JS.M.", b"$JS.S.", b"$MQTT.sub.", b"$MQTT.deliver."];
 /// Decoding a request of this many bytes is a long step.
@@ -114,7 +118,10 @@ impl Guarded<'_> {
         if target.len() > MAX_CONFIG_SUBJECT {
             return Some(target.to_vec());
         }
-        self.as_seen(owner, target.to_vec()).into_iter().find(|seen| self.is_denied(user, seen))
+        // A message on a user's path reaches that user's subscriptions to the subject behind it.
+        let forms = std::iter::successors(Some(target), |it| mark::after_possible_path(it));
+        let mut seen = forms.flat_map(|target| self.as_seen(owner, target.to_vec()));
+        seen.find(|seen| self.is_denied(user, seen))
     }
 
     /// The subjects of the user's account that messages to `pattern` in `owner` arrive on.
@@ -142,6 +149,7 @@ impl Guarded<'_> {
             let is_of_server = is_of_source || OF_SERVERS.iter().any(|own| to.starts_with(own));
             (to.starts_with(b"_") || is_of_server && self.endpoint.kind.is_server())
                 && user.can_subscribe(to, None)
+                || self.endpoint.mark().is_on_inbox(to)
         };
         if user.denies_publish_as_copy(pattern) {
             return true;
@@ -164,6 +172,25 @@ impl Guarded<'_> {
                 None => !is_open && copies_of(&[denied]).iter().any(|copy| common(copy).is_some()),
             }
         })
+    }
+
+    /// Whether `to` is an inbox of the user although a `deny` names it, as one does that keeps users
+    /// from forging each other's answers. A subject that the user may only read looks the same, but it
+    /// has another name, and others listen there.
+    fn is_private_inbox(&self, user: &Checker, to: &[u8]) -> bool {
+        let is_alone =
+            || user.has_private_inbox() && !self.account.has_other_listeners(to, self.endpoint);
+        let is_served = || APIS.iter().any(|api| to.starts_with(api)) || self.is_stored(to);
+        user.can_receive(to) && (subject::is_named_inbox(to) || is_alone()) && !is_served()
+    }
+
+    /// Whether a stream acknowledges messages to `to`, or may do so behind an import.
+    pub(super) fn is_stored(&self, to: &[u8]) -> bool {
+        let subs = || self.account.sublist.matching(to);
+        BUCKETS.iter().any(|bucket| to.starts_with(bucket))
+            || subs().iter().any(|sub| sub.acknowledger(to).is_some())
+            || self.ctx.hub.cluster_acknowledger(&self.account.name, to).is_some()
+            || self.account.imports_service(to)
     }
 }
 
@@ -278,7 +305,7 @@ fn read<T: DeserializeOwned + Default>(body: &[u8]) -> T {
 }
 
 /// The request that a subject of any domain's API makes.
-fn request_of(to: &[u8]) -> Option<(ApiRequest, Names<'_>)> {
+pub(crate) fn request_of(to: &[u8]) -> Option<(ApiRequest, Names<'_>)> {
     let to = subject::split_return_path(to).map_or(to, |(_, to)| to);
     // The second token may name a domain.
     let api_at = if subject::tokens(to).nth(2) == Some(b"API") { 2 } else { 1 };

@@ -121,7 +121,9 @@ impl Leaf {
         permissions.subscribe.get_or_insert_default().deny.extend(said.deny_pub);
         self.count_denials(permissions.token_count() - tokens, &account)?;
         self.ctl().domain = said.domain;
-        self.limit(permissions, &account)?;
+        // Leaf nodes that share a user may be one cluster, where the requester listens on any server.
+        let user = Some(login.snapshot().user).filter(|user| !user.is_empty());
+        self.limit(permissions, &account, user.map(|user| format!("leaf {user}")))?;
         self.endpoint.set_flag(flag::HEADERS, said.headers && info.headers);
         self.endpoint.set_flag(flag::NOTICES, said.notices);
         trace::note_proto(&self.endpoint, said.protocol);

@@ -8,11 +8,13 @@ use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::broker::Account;
 use crate::broker::links::JETSTREAM_LOCAL;
-use crate::conn::guards::{Guarded, Refusal, Reply, Rule, Sent, destinations};
-use crate::wire::ack;
+use crate::broker::user_path::Beacon;
+use crate::conn::guards::{Guarded, Refusal, Rule, Sent, destinations};
 use crate::wire::parser::parse_size;
 use crate::wire::peer::Message;
 use crate::wire::subject::{self, is_internal, of_letter, split_return_path};
+use crate::wire::{ack, mark};
+use std::sync::Arc;
 
 /// The prefix of acks, and of the reply subjects of a consumer's deliveries.
 const ACK: &[u8] = b"$JS.ACK.";
@@ -25,6 +27,8 @@ pub(super) enum Verdict {
     Deliver,
     /// Deliver it without its reply subject.
     DeliverBare,
+    /// Deliver it under this subject and reply subject, of which one has got a user's path.
+    DeliverAs(Box<[Vec<u8>; 2]>),
     Drop,
     /// A guard drops it.
     Refuse(Box<Refusal>),
@@ -35,7 +39,8 @@ pub(super) enum Verdict {
 /// What decides about a peer's messages.
 pub(super) struct Inbound<'a> {
     pub leaf: &'a Leaf,
-    pub account: &'a Account,
+    pub account: &'a Arc<Account>,
+    pub beacon: &'a Beacon,
     /// `None` if the peer may publish everywhere.
     pub user: Option<&'a Checker>,
 }
@@ -71,16 +76,20 @@ impl Inbound<'_> {
         // A peer that connects can call itself the hub, so that alone earns no trust.
         let is_chosen_hub = leaf.remote.is_some() && !leaf.is_hub();
         let (is_listed, has_path) = (user.can_publish(subject), subject != message.subject);
-        let allowed = is_listed
-            || self.is_exempt(user, subject, has_path)
-            || is_chosen_hub && has_path
-            || leaf.endpoint.reply_allowed(subject, now);
-        if !allowed {
+        let is_allowed =
+            is_listed || self.is_exempt(user, subject, has_path) || is_chosen_hub && has_path;
+        let paths = if is_allowed {
+            Some(Box::default())
+        } else {
+            leaf.endpoint.reply_allowed(subject, now)
+        };
+        let Some(paths) = paths else {
             let is_unaware = is_internal(subject)
                 || subject.starts_with(b"$MQTT.")
-                || of_letter(subject).is_some();
+                || of_letter(subject).is_some()
+                || mark::has_path(subject);
             return if is_unaware { Verdict::Drop } else { Verdict::Violation };
-        }
+        };
         if is_chosen_hub {
             return Verdict::Deliver;
         }
@@ -96,18 +105,19 @@ impl Inbound<'_> {
             return Verdict::DeliverBare;
         }
         let reply = without_path(message.reply);
-        if reply.is_empty() || self.is_response(reply) || from.may_get_response(user, reply) {
+        let bound = match reply.is_empty() || self.is_response(reply) {
+            true => None,
+            false => from.bound_reply(user, reply, self.beacon, now),
+        };
+        if bound.is_none() && paths.is_empty() {
             return Verdict::Deliver;
         }
-        let all = destinations(self.account, subject).unwrap_or_else(|| vec![subject.to_vec()]);
-        match all.iter().map(|to| from.check_foreign_reply(user, to, reply, now)).max() {
-            // A return path would draw the responder's next message on that subject to the peer.
-            None | Some(Reply::Keep) if reply.len() == message.reply.len() => Verdict::Deliver,
-            None | Some(Reply::Keep | Reply::Remove) => Verdict::DeliverBare,
-            Some(Reply::Refuse) => {
-                Verdict::Refuse(Box::new(Refusal { rule: Rule::Reply, subject: reply.to_vec() }))
-            }
-        }
+        // What only `allow_responses` allows takes the paths of its request.
+        let back = &message.subject[..message.subject.len() - subject.len()];
+        let to = if paths.is_empty() { subject } else { mark::bare(subject) };
+        // The prefix of a cluster comes off. It would draw a responder's next message there to the peer.
+        let reply = bound.as_deref().unwrap_or(message.reply).to_vec();
+        Verdict::DeliverAs(Box::new([[back, &paths, to].concat(), reply]))
     }
 
     /// Whether the peer may have this server publish to `subject`, as it does with a trace.

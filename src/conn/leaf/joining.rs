@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 impl Leaf {
-    /// Sets the connection's permissions, and adds the JetStream subjects that must not cross it.
+    /// Sets the connection's `user` and permissions, and adds the JetStream subjects that must not cross it.
     ///
     /// # Errors
     /// If they are invalid. The connection is closed then, and must not be told anything.
@@ -22,7 +22,9 @@ impl Leaf {
         &self,
         mut permissions: Permissions,
         account: &Account,
+        user: Option<String>,
     ) -> Result<(), CloseReason> {
+        self.endpoint.set_mark(self.ctx.mark_of(account, user, &self.endpoint));
         extend_for_mqtt(&mut permissions, self.remote.is_some());
         extend_for_letters(&mut permissions);
         let [incoming, outgoing] = self.jetstream_denies(account);

@@ -65,6 +65,7 @@ use crate::config::listener::ListenerKind;
 use crate::conn::client::Snapshot;
 use crate::model::ClientInfo;
 use crate::wire::line::has_separator;
+use crate::wire::mark;
 use crate::wire::server_info::{Notice, ServerInfo, line};
 use crate::wire::subject::{collide, is_internal};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -281,7 +282,9 @@ impl Announcer for Leaf {
         // `default_js_domain`.
         let permissions = if self.is_hub() { &self.inbound } else { &self.permissions }.load_full();
         let allowed = |subject: &[u8]| {
-            is_internal(subject) || permissions.as_ref().is_none_or(|p| may_send_to(p, subject))
+            is_internal(subject)
+                || self.takes_notices() && mark::is_whole_path(subject)
+                || permissions.as_ref().is_none_or(|p| may_send_to(p, subject))
         };
         let mut out = Vec::new();
         for wish in wishes.iter().filter(|wish| wish.weight == 0 || allowed(wish.subject)) {

@@ -45,6 +45,8 @@ impl Leaf {
     pub(super) async fn hear_notice(&self, notice: Notice) {
         if self.remote.is_some() && !self.takes_notices() {
             self.endpoint.set_flag(flag::NOTICES, true);
+            // Messages on the paths of users go there from now on.
+            self.account().sublist.invalidate();
             self.review();
             self.review_importers();
         }
@@ -70,7 +72,7 @@ impl Leaf {
     fn hear_no_responders(&self, subject: &[u8], reply: &[u8]) {
         let now = self.ctx.hub.env.clock().now();
         let is_listed = self.inbound.load_full().is_none_or(|user| user.can_publish(reply));
-        if is_listed || self.endpoint.reply_allowed(reply, now) {
+        if is_listed || self.endpoint.reply_allowed(reply, now).is_some() {
             self.account().unanswered_behind(&self.endpoint, subject, reply);
         } else {
             self.log_debug(&format!("Not permitted to send a status to {}", quote(reply)));

@@ -327,7 +327,7 @@ impl Leaf {
             subscribe: side(&info.export, &remote.deny_exports),
             ..Permissions::default()
         };
-        self.limit(permissions, &self.account())
+        self.limit(permissions, &self.account(), None)
     }
 
     /// The CONNECT with the configured credentials.

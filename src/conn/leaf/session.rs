@@ -7,6 +7,7 @@ use crate::auth::permissions::Checker;
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
 use crate::broker::leaf_payload::PayloadLimit;
+use crate::broker::user_path::Beacon;
 use crate::broker::{Account, CloseReason};
 use crate::conn::client::LeafLogin;
 use crate::conn::guards::{Refusal, Rule};
@@ -25,6 +26,7 @@ pub(super) const NAMES: Names = Names { usual: 0, leaf: 0, leaf_headers: false }
 struct Session<'a> {
     leaf: &'a Leaf,
     account: Arc<Account>,
+    beacon: &'a Beacon,
     user_limits: UserLimits,
     max_subs: Option<usize>,
     inbound: Option<Arc<Checker>>,
@@ -51,6 +53,7 @@ impl Leaf {
         mut login: Option<LeafLogin>,
     ) -> Result<(), CloseReason> {
         let mut reader = Reader::new(self.kind(), self.account(), input);
+        let beacon = &Beacon::default();
         loop {
             let user_limits = login.as_ref().map(|login| login.limits).unwrap_or_default();
             if let Some(login) = &login {
@@ -62,6 +65,7 @@ impl Leaf {
             let mut session = Session {
                 leaf: self,
                 account,
+                beacon,
                 user_limits,
                 max_subs: None,
                 inbound: None,
@@ -150,14 +154,21 @@ impl Session<'_> {
     #[inline]
     fn message(&self, read: &mut Read<'_>, message: &Message<'_>) {
         let leaf = self.leaf;
-        let inbound = Inbound { leaf, account: &self.account, user: self.inbound.as_deref() };
-        let bare;
+        let (account, user) = (&self.account, self.inbound.as_deref());
+        let inbound = Inbound { leaf, account, beacon: self.beacon, user };
+        let (changed, subjects);
         let message = match inbound.judge(message, read.now) {
             Verdict::Deliver => message,
             Verdict::DeliverBare => {
                 self.refused("Reply subject removed from", message);
-                bare = Message { reply: b"", canonical: false, ..*message };
-                &bare
+                changed = Message { reply: b"", canonical: false, ..*message };
+                &changed
+            }
+            Verdict::DeliverAs(new) => {
+                subjects = new;
+                let [subject, reply] = &*subjects;
+                changed = Message { subject, reply, canonical: false, ..*message };
+                &changed
             }
             Verdict::Drop => return self.refused("Dropped", message),
             Verdict::Refuse(refusal) => {

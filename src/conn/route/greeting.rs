@@ -133,6 +133,7 @@ impl Route {
         }
         self.endpoint.set_flag(flag::HEADERS, own.headers && info.headers);
         trace::note_proto(&self.endpoint, info.proto);
+        self.endpoint.set_flag(flag::PATHS, info.user_paths);
         let info = Arc::new(info);
         self.ctl().remote = Some(info.clone());
         let one = !account.is_empty();

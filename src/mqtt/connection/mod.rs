@@ -95,7 +95,7 @@ pub(super) struct Connection {
     unreleased: Option<Box<Unreleased>>,
     /// `None` unless a stream of the user has yet to answer.
     unconfirmed: Option<Box<Unconfirmed>>,
-    /// The answer to a refused message. It waits for those to earlier messages.
+    /// The answer to a message that is refused, or not stored. It waits for those to earlier messages.
     refusal: Option<Ack>,
     /// Whether a subscription may have the option "no local".
     has_no_local: bool,

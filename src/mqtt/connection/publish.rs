@@ -237,6 +237,16 @@ impl Connection {
                 return Ok(());
             }
         };
+        // What is stored reaches all subscribers.
+        if result.is_for_one_user() {
+            if let Cause::Packet(identifier) = cause
+                && qos == 1
+            {
+                self.refusal = Some(Ack::new(kind::PUBACK, identifier));
+            }
+            batch.deliver(&self.inner.who.publisher(*now), &publication, result);
+            return Ok(());
+        }
         let mapped = Message { subject: result.delivered_as(subject), ..*message };
         self.retain(&mapped, storing, cause, *now);
         if let Some(link) = self.link.as_ref().filter(|_| qos > 0 && cause != Cause::Will) {

@@ -36,7 +36,7 @@ use crate::broker::endpoint::flag;
 use crate::broker::{Arrival, CloseReason};
 use crate::wire::mqtt::sparkplug::{self, Event};
 use crate::wire::mqtt::{Property, Qos, Version, topic};
-use crate::wire::subject;
+use crate::wire::{mark, subject};
 use outbox::{Outbox, Sink, Source};
 use requests::Requests;
 use std::borrow::Cow;
@@ -168,8 +168,9 @@ impl Delivery<'_> {
         let topic = topics.of(arrival.subject)?;
         let mut message = self.outgoing(route, topic, arrival, 0, Extras::live);
         // A reserved reply subject is for the acknowledgement of a stream.
-        let is_request =
-            !arrival.reply.is_empty() && !is_delivery && !topic::is_reserved(arrival.reply);
+        let is_request = !arrival.reply.is_empty()
+            && !is_delivery
+            && !topic::is_reserved(mark::bare(arrival.reply));
         if is_request && self.writer.peer.version == Version::V5 {
             self.add_response_topic(&mut message.extras, arrival.reply, by);
         }
@@ -178,7 +179,8 @@ impl Delivery<'_> {
 
     /// Lets the client answer a request of a NATS client.
     fn add_response_topic(&self, extras: &mut Extras, reply: &[u8], by: &Publisher<'_>) {
-        let topic = topic::from_subject(reply).and_then(|topic| String::from_utf8(topic).ok());
+        let topic =
+            topic::from_subject(mark::bare(reply)).and_then(|topic| String::from_utf8(topic).ok());
         if let Some(topic) = topic.filter(|_| extras.response_topic().is_none()) {
             extras.add(Property::ResponseTopic(&topic));
             let endpoint = &self.writer.client.endpoint;
