@@ -611,7 +611,7 @@ async fn replies_that_stay_allowed(cx: Cx) {
     js.create("LOG", json!({"subjects": ["work"], "no_ack": true})).await;
     let mut near = subscribed(enter(servers[0], "b").await, &["work"]).await;
     let mut far = subscribed(enter(servers[0], "a").await, &["work"]).await;
-    let mut third = subscribed(enter(servers[0], "b").await, &["hidden"]).await;
+    let mut third = subscribed(enter(servers[0], "b").await, &["hidden", "open.third"]).await;
     sites::settle(&servers, "a").await;
     for server in servers {
         let own = ["_INBOX.own.*", "custom.*", "job"];
@@ -623,9 +623,11 @@ async fn replies_that_stay_allowed(cx: Cx) {
                 assert_eq!(limited.read_msg().await.subject, inbox);
             }
         }
-        // Clients may respond to a third party.
-        for (subject, service) in [("work", &mut near), ("far.work", &mut far)] {
-            limited.send(format!("PUB {subject} hidden 0\r\n\r\n")).await;
+        // A third party gets the answer if the responder or the caller may publish to it.
+        for (subject, reply, service) in
+            [("work", "hidden", &mut near), ("far.work", "open.third", &mut far)]
+        {
+            limited.send(format!("PUB {subject} {reply} 0\r\n\r\n")).await;
             let request = service.read_msg().await;
             answer(service, &request, subject).await;
             assert_eq!(third.read_msg().await.payload, subject);

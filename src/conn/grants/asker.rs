@@ -3,7 +3,6 @@
 //! It fetches messages only within the user's filters, since a wide subscription in the account would see
 //! the answers.
 
-use super::consumers::CREATED_BY;
 use super::{API, Holder, Listing, Refused, Search, Subjects, is_name};
 use crate::base::json;
 use crate::base::limits::LIST_BYTES_MAX;
