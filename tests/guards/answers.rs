@@ -403,3 +403,20 @@ fn a_path_leads_past_no_denial() {
     assert_eq!(barred.api("STREAM.CREATE.R", &stream)["error"]["code"], 403);
     assert!(caller.client.drain(caller.sid).is_empty());
 }
+
+#[test]
+fn an_answer_is_no_way_around_the_check_of_a_request_to_jetstream() {
+    let server = Server::start(&config());
+    let mut echo = Listener::new(&server, "echo", "echo");
+    let config = json!({"name": "COPY", "republish": {"src": "COPY", "dest": "news.1"}});
+    let mut barred = server.client("barred");
+    barred.publish("echo", "$JS.API.STREAM.CREATE.COPY", "", config.to_string());
+    let request = echo.next();
+    // JetStream answers only requests that have a reply subject.
+    echo.client.publish(&request.reply, "_INBOX.unheard", "", &request.body);
+    echo.client.flush();
+    // An account's changes of streams take effect in order.
+    let mut owner = server.client("a");
+    owner.api_ok("STREAM.CREATE.LATER", &json!({"name": "LATER"}));
+    assert_eq!(owner.api("STREAM.INFO.COPY", &json!({}))["error"]["code"], 404);
+}

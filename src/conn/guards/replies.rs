@@ -48,6 +48,16 @@ impl Guarded<'_> {
         may_answer && !self.account.is_inbox_in_use(marked)
     }
 
+    /// Whether the user may publish any message to `to`. What it may ask of JetStream depends on the body if
+    /// it has a `deny`, and nobody checks the body of an answer against that.
+    fn may_aim_at(&self, user: &Checker, to: &[u8]) -> bool {
+        let is_api = || {
+            let relayed = self.account.relayed_to(to);
+            relayed.iter().map(|(_, there)| &there[..]).chain([to]).any(subject::is_api_request)
+        };
+        user.lets_client_publish(to) && !(user.has_denials() && is_api())
+    }
+
     #[inline(never)]
     fn bound_by_path(
         &self,
@@ -64,7 +74,7 @@ impl Guarded<'_> {
         // Mappings apply to API responses, but not to acks and deliveries.
         let is_open = || {
             let mapped = || destinations(self.account, bare).unwrap_or_default();
-            user.lets_client_publish(bare) && mapped().iter().all(|to| user.lets_client_publish(to))
+            self.may_aim_at(user, bare) && mapped().iter().all(|to| self.may_aim_at(user, to))
         };
         if is_inbox || is_open() {
             return None;

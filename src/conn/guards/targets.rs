@@ -185,7 +185,7 @@ impl Guarded<'_> {
     }
 
     /// Whether a stream acknowledges messages to `to`, or may do so behind an import.
-    pub(super) fn is_stored(&self, to: &[u8]) -> bool {
+    fn is_stored(&self, to: &[u8]) -> bool {
         let subs = || self.account.sublist.matching(to);
         BUCKETS.iter().any(|bucket| to.starts_with(bucket))
             || subs().iter().any(|sub| sub.acknowledger(to).is_some())
