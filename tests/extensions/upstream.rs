@@ -167,13 +167,14 @@ fn a_hold_ends_when_a_server_of_upstream_has_taken_over() {
     s.stream(&json!({}));
     // A hold that nobody ends is counted. A slow election has that effect too, so one good move suffices.
     let timeouts = || metric(&servers[OURS], "nats_raft_hold_timeouts_total");
+    // Upstream's leader holds nothing, and a hold that has run out refuses its messages.
+    let is_stored = |s: &mut Scene| !s.client.request(&format!("{}.a", s.name), "", "").is_status();
     eventually("a hold ends before its limit", || {
         s.move_leader("STREAM", OURS);
-        s.publish("a");
+        is_stored(&mut s).then_some(())?;
         let before = timeouts();
         s.move_leader("STREAM", THEIRS);
-        s.publish("a");
-        (timeouts() == before).then_some(())
+        (is_stored(&mut s) && timeouts() == before).then_some(())
     });
 }
 
