@@ -111,7 +111,7 @@ impl Noise {
             _ => vec![self.pick(&["Nats-Rollup: all", "Nats-Rollup: ALL"]).to_owned()],
         };
         let more = self.pick(&[
-            "Nats-Rollup-Within: >",
+            "Nats-Author-May: ? +>",
             "Nats-Rollup: sub",
             "Nats-Schedule-Rollup: sub",
             "Nats-Schedule-Target: shared.open.copy",

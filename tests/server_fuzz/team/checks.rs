@@ -1,6 +1,6 @@
 //! What the account's connections must never receive.
 
-use super::cast::{self, KEEPER, KEEPER_INBOX, MEMBERS, TRAP_SID};
+use super::cast::{self, KEEPER, KEEPER_INBOX, Kind, MEMBERS, Member, TRAP_SID};
 use crate::checks::{STRANGER, forbid};
 use crate::report::finding_in_scene;
 use crate::step::Who;
@@ -27,7 +27,10 @@ pub fn bytes(who: Who, bytes: &[u8]) {
     for mark in HIDDEN {
         forbid(bytes, mark, &format!("{} receives a hidden message", who.user));
     }
-    for other in MEMBERS.iter().filter(|it| it.name != who.user) {
+    // A stranger may be the member without an `allow` list, whose `#` covers its own inbox.
+    let may_be =
+        |it: &Member| it.name == who.user || who.user == STRANGER && it.kind == Kind::Denied;
+    for other in MEMBERS.iter().filter(|it| !may_be(it)) {
         forbid(bytes, &private(other.name), &format!("{} receives another's answer", who.user));
     }
 }
