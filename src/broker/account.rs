@@ -93,6 +93,9 @@ pub trait Assets: Send + Sync {
 
     /// The consumer of that name.
     fn consumer_config(&self, stream: &str, name: &str) -> Option<Arc<ConsumerConfig>>;
+
+    /// The stream and the name of a push consumer whose deliver subject is `inbox`, under `_INBOX.`.
+    fn consumer_at(&self, inbox: &[u8]) -> Option<(Box<str>, Box<str>)>;
 }
 
 crate::base::debug_by_name!(Assets);

@@ -46,7 +46,10 @@ impl Options {
 /// Describes an ordinary permission that gives the user `name` more than its grants say.
 pub(super) fn undone_grants(name: &str, user: &Checker) -> Option<String> {
     let grants = user.grants()?;
-    let Permissions { publish, .. } = user.listed();
+    let Permissions { publish, subscribe, .. } = user.listed();
+    // Any wildcard may stand for a client's own prefix.
+    let mut heard = subscribe.iter().flat_map(|side| side.allow.iter().flatten());
+    let lists_inbox = heard.any(|entry| entry.contains(['*', '>']));
     let is_wide = |entry: &&String| READS_ALL.iter().any(|all| covers(entry.trim(), all));
     let mut allowed = publish.iter().flat_map(|side| side.allow.iter().flatten());
     if let Some(wide) = allowed.find(is_wide).filter(|_| grants.has_streams()) {
@@ -55,6 +58,11 @@ pub(super) fn undone_grants(name: &str, user: &Checker) -> Option<String> {
         Some(format!(
             "user {name:?} has grants, but may subscribe to \"_INBOX.>\" and read the answers to \
              others there; allow only \"$CAN.inbox\""
+        ))
+    } else if grants.has_streams() && !grants.has_inbox() && !lists_inbox {
+        Some(format!(
+            "user {name:?} has grants, but no inbox for JetStream's answers; allow subscribing to \
+             \"$CAN.inbox\""
         ))
     } else {
         None

@@ -74,6 +74,8 @@ fn the_check_warns_of_permissions_that_undo_grants() {
     }
     let (is_valid, said) = check(&config(&[("u", "$CAN.read.S orders.>")]));
     assert!(is_valid && !said.contains("but"), "{said}");
+    let (is_valid, said) = check(&config(&[("u", "$CAN.read.S")]).replace("$CAN.inbox", "news"));
+    assert!(is_valid && said.contains("no inbox"), "{said}");
 }
 
 #[test]

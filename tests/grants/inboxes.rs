@@ -189,6 +189,79 @@ fn inboxes_outlast_a_reload_that_gives_or_takes_the_grant() {
     );
 }
 
+/// A user `u` who may have the consumer `d`, and who subscribes by `subscribe`.
+fn with_owner(subscribe: &str) -> String {
+    let user = format!(
+        "{{user: u, password: u, permissions: {{
+            publish: ['$CAN.own.S.d', '$CAN.read.S'], subscribe: '{subscribe}' }} }}"
+    );
+    format!("{JETSTREAM}authorization {{ users: [{{user: admin, password: admin}}, {user}] }}")
+}
+
+#[test]
+fn deliveries_outlast_a_reload_that_gives_or_takes_the_grant() {
+    for [first, second] in [["_INBOX.>", "$CAN.inbox"], ["$CAN.inbox", "_INBOX.>"]] {
+        let (server, mut admin) = start_with(&with_owner(first));
+        let mut client = server.client("u");
+        let sids = ["_INBOX.durable", "_INBOX.watcher"].map(|to| client.subscribe(to));
+        let durable = json!({"durable_name": "d", "deliver_subject": "_INBOX.durable"});
+        client.api_ok("CONSUMER.CREATE.S.d", &creation("S", durable));
+        client.api_ok("CONSUMER.CREATE.S", &push_to("_INBOX.watcher"));
+        for subscribe in [second, second, first] {
+            reload(&server, &with_owner(subscribe));
+            let body = admin.request("s.a.3", "", "").json()["seq"].to_string();
+            admin.request("s.a.3", "", &body);
+            sids.iter().for_each(|sid| while text(&client.next(*sid)) != body {});
+        }
+        assert_eq!(client.errors, [""; 0]);
+    }
+}
+
+#[test]
+fn a_watcher_that_a_reload_has_kept_can_replace_its_consumer() {
+    let (server, _) = start_with(&with_owner("_INBOX.>"));
+    let mut client = server.client("u");
+    let sid = client.subscribe("_INBOX.watcher");
+    let first = client.api_ok("CONSUMER.CREATE.S", &push_to("_INBOX.watcher"))["name"].take();
+    reload(&server, &with_owner("$CAN.inbox"));
+    client.api_ok(&format!("CONSUMER.DELETE.S.{}", first.as_str().unwrap()), &Value::Null);
+    let second = client.api_ok("CONSUMER.CREATE.S", &push_to("_INBOX.watcher"))["name"].take();
+    while !client.next(sid).reply.contains(second.as_str().unwrap()) {}
+}
+
+/// Users bind to the consumers that others have made.
+fn bind_to_consumers_of_others(server: &Server) {
+    let (mut admin, mut joe) = (server.client("admin"), server.client("joe"));
+    for maker in ["admin", "boss"] {
+        let config = json!({"durable_name": "d", "deliver_subject": format!("_INBOX.{maker}")});
+        let made = server.client(maker).api_ok("CONSUMER.CREATE.S.d", &creation("S", config));
+        let to = made["config"]["deliver_subject"].as_str().unwrap();
+        let mut spy = server.client("spy");
+        let overheard = spy.subscribe(to);
+        let sid = joe.subscribe(to);
+        assert_eq!(text(&joe.next(sid)), "s.a.1");
+        assert!(spy.drain(overheard).is_empty());
+
+        // That subscription gives no right to send anything to others who read there.
+        let mut new = push_to(to);
+        new["config"]["filter_subject"] = json!("s.b.1");
+        let own = joe.api_ok("CONSUMER.CREATE.S", &new);
+        assert_ne!(own["config"]["deliver_subject"], to);
+        admin.api_ok("CONSUMER.DELETE.S.d", &Value::Null);
+    }
+    assert_eq!(joe.errors, [""; 0]);
+}
+
+#[test]
+fn the_grant_for_a_consumer_includes_its_inbox() {
+    let (server, _) = start(&USERS);
+    bind_to_consumers_of_others(&server);
+
+    let servers = cluster_of(3, &config(&USERS), |_, _, _| {});
+    fill(&mut servers[0].client("admin"), 3);
+    bind_to_consumers_of_others(&servers[1]);
+}
+
 #[test]
 fn an_mqtt_client_has_only_the_inbox_of_its_session() {
     let port = free_port();

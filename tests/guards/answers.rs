@@ -317,6 +317,20 @@ fn an_answer_stays_with_its_caller_through_mappings_imports_and_proxies() {
 }
 
 #[test]
+fn the_log_tells_of_a_reply_subject_that_its_user_cannot_hear() {
+    let server = Server::start(&config());
+    let mut caller = server.client("caller");
+    let _listener = Listener::new(&server, "a", "elsewhere.1");
+    for reply in ["news.1", "elsewhere.1"] {
+        caller.publish("echo", reply, "", "");
+    }
+    eventually("the log says what to allow", || {
+        server.log().contains("may neither subscribe nor publish to \"elsewhere.1\"").then_some(())
+    });
+    assert!(!server.log().contains("news.1"));
+}
+
+#[test]
 fn a_caller_aims_no_answer_at_a_stream_or_the_api() {
     let server = Server::start(&config());
     let mut owner = server.client("a");

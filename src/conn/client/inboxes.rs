@@ -3,6 +3,9 @@
 //! With `$CAN.inbox`, the server puts the user's mark ([`crate::wire::mark`]) into the inboxes that the
 //! client names: in subscriptions, reply subjects, deliver subjects and destinations of traces. Delivery
 //! takes it out. So users can know each other's inboxes, and still get only their own messages.
+//!
+//! A push consumer keeps the deliver subject that it was made with, whoever made it. A subscription for
+//! its deliveries takes that form too.
 
 use super::asking::parts;
 use super::session::{Caller, Session};
@@ -98,11 +101,17 @@ impl Caller {
             let present = assets.and_then(|assets| assets.consumer_config(&stream, &name));
             present.is_some_and(|config| config.deliver_subject == target)
         };
-        if !user.has_inbox(target.as_bytes()) || mark.is_on_inbox(target.as_bytes()) || is_present()
-        {
+        let inbox = target.as_bytes();
+        // A watcher replaces its consumer, on a subscription that a reload has kept without a mark.
+        let is_kept = || {
+            let is_exact = |sub: &Subscription| sub.subject() == inbox;
+            self.account.own_subscription(&self.endpoint, inbox, is_exact).is_some()
+                && !self.may_consume_at(user, inbox)
+        };
+        if !user.has_inbox(inbox) || mark.is_on_inbox(inbox) || is_present() || is_kept() {
             return None;
         }
-        let marked = json::compact(&String::from_utf8_lossy(&mark.on_inbox(target.as_bytes())));
+        let marked = json::compact(&String::from_utf8_lossy(&mark.on_inbox(inbox)));
         let at = written.as_ptr().addr() - p.payload.as_ptr().addr();
         Some([&p.payload[..at], &marked, &p.payload[at + written.len()..]].concat())
     }
@@ -139,12 +148,25 @@ impl Caller {
         let mark = self.endpoint.mark();
         if user.denies_subscribe(subject, queue) {
             None
-        } else if mark::is_marked_inbox(subject) {
+        } else if mark.is_on_inbox(subject) || self.may_consume_at(user, subject) {
             // Clients read the deliver subject of a consumer from its information.
-            mark.is_on_inbox(subject).then_some(subject.into())
+            Some(subject.into())
         } else {
-            Some(mark.on_inbox(subject).into_vec().into())
+            (!mark::is_marked_inbox(subject)).then(|| mark.on_inbox(subject).into_vec().into())
         }
+    }
+
+    /// The stream and the name of a push consumer that delivers to `inbox`.
+    fn consumer_at(&self, inbox: &[u8]) -> Option<(Box<str>, Box<str>)> {
+        self.account.assets()?.consumer_at(inbox)
+    }
+
+    /// Whether a consumer delivers to `inbox`, and a grant of the user names it.
+    fn may_consume_at(&self, user: &Checker, inbox: &[u8]) -> bool {
+        let found = user.grants().zip(self.consumer_at(inbox));
+        found.is_some_and(|(grants, (stream, name))| {
+            grants.consumes(stream.as_bytes(), name.as_bytes())
+        })
     }
 
     /// Replaces a subscription by one to `subject` that has the same id and limit.
@@ -173,7 +195,7 @@ impl Session {
     }
 
     /// Ends the subscriptions that the `new` permissions forbid. Those to inboxes get or lose their mark
-    /// if `$CAN.inbox` comes or goes.
+    /// if `$CAN.inbox` comes or goes, unless a consumer delivers there: each delivery is checked.
     pub(super) fn review_subs(&self, new: Option<&Checker>, user: impl Fn() -> Option<String>) {
         let (who, old) = (&self.who, self.who.permissions.as_deref());
         if new.is_none() && !old.is_some_and(Checker::has_inboxes) {
@@ -181,13 +203,15 @@ impl Session {
         }
         for sub in who.endpoint.subs() {
             let queue = (!sub.queue().is_empty()).then_some(sub.listed_queue());
-            let unmarked = mark::unmarked(sub.subject())
-                .filter(|_| old.is_some_and(|old| old.has_inbox(sub.subject())));
+            let unmarked = mark::unmarked(sub.subject()).filter(|_| {
+                who.endpoint.mark().is_on_inbox(sub.subject())
+                    || old.is_some_and(|old| old.has_inbox(sub.subject()))
+            });
             let written = unmarked.as_deref().unwrap_or(sub.subject());
             let held =
                 new.map_or(Some(written.into()), |new| who.held_subject(new, written, queue));
             if let Some(held) = held {
-                if *held != *sub.subject() {
+                if *held != *sub.subject() && who.consumer_at(sub.subject()).is_none() {
                     who.move_sub(&sub, &held);
                 }
                 continue;

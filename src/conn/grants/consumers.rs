@@ -128,7 +128,8 @@ impl Holder<'_> {
         match is_usable && (is_inbox || self.user.lets_client_publish(bytes)) {
             true => Ok(()),
             false => Err(Refused(format!(
-                "the deliver subject {} is no inbox of the user, and it may not publish there",
+                "the deliver subject {} is no inbox of the user, and it may not publish there: use an \
+                 inbox prefix that begins with _ or has the word inbox, and let the user subscribe there",
                 shown(to)
             ))),
         }

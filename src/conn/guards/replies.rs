@@ -1,9 +1,10 @@
 //! The guard for reply subjects: an answer reaches only whoever asked, unless that user may publish
 //! to the reply subject. `broker::user_path` leads it there.
 
-use super::{Guarded, Rule};
+use super::{Guarded, QUOTED_MAX, Rule};
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
+use crate::base::text::quote;
 use crate::broker::Account;
 use crate::broker::acknowledger::split_repeat;
 use crate::broker::endpoint::flag;
@@ -91,8 +92,28 @@ impl Guarded<'_> {
             }
             return None;
         }
+        if !user.can_receive(bare) {
+            self.warn_of_lost_answers(bare);
+        }
         beacon.light(self.account, endpoint);
         Some(endpoint.mark().path_to(reply))
+    }
+
+    /// Tells the operator of a user who passes requests on, as a router does, without the right to answer them.
+    #[cold]
+    fn warn_of_lost_answers(&self, reply: &[u8]) {
+        let hub = &self.ctx.hub;
+        if self.account.has_other_listeners(reply, self.endpoint)
+            && self.ctx.first_in_a_while(&format!("lost answers in {}", self.account.name))
+            && self.account.may_log(hub)
+        {
+            hub.log.warn(format_args!(
+                "{} - The user may neither subscribe nor publish to {}, so answers to that reply subject \
+                 may reach nobody. If it passes requests on, give it allow_responses",
+                self.endpoint.label(),
+                quote(&reply[..reply.len().min(QUOTED_MAX)]),
+            ));
+        }
     }
 }
 

@@ -43,6 +43,13 @@ impl Assets for JsAccount {
             None => Some(self.stream(stream).ok()?.consumer(name).ok()?.config()),
         }
     }
+
+    fn consumer_at(&self, inbox: &[u8]) -> Option<(Box<str>, Box<str>)> {
+        match self.node() {
+            Some(node) => node.table().inbox_consumers(&self.account.name)?.find(inbox),
+            None => self.inbox_consumers.lock().find(inbox),
+        }
+    }
 }
 
 /// The account's streams on all servers.

@@ -33,6 +33,7 @@ mod core;
 mod events;
 mod figures;
 mod hold;
+mod inbox;
 mod info;
 mod invariants;
 mod keep;
@@ -75,6 +76,7 @@ use crate::store::file::spelling;
 use crate::store::stream::StoredMessage;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use core::{Core, Names};
+use inbox::IndexedInbox;
 use letters::DeadLetterInbox;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -148,6 +150,8 @@ struct State {
     pending_held: Option<Box<Charge>>,
     /// Watches for interest in the deliver subject.
     listeners: Option<Arc<InterestWatch>>,
+    /// Lets users with grants find the consumer by its deliver subject.
+    inbox: Option<Box<IndexedInbox>>,
     /// Receives the answers to dead letters.
     letter_inbox: Option<Arc<DeadLetterInbox>>,
     /// The earliest deadline queued for this consumer.
@@ -261,6 +265,7 @@ impl Consumer {
             filter_tokens: hold_filters(&account, &config),
             pending_held: None,
             listeners: None,
+            inbox: IndexedInbox::new(stream, &name, &config),
             letter_inbox: None,
             timer: None,
             removal_at: Mono(0),
@@ -355,6 +360,8 @@ impl Consumer {
                 || old.deliver_group != config.deliver_group
             {
                 state.listeners = None;
+                state.inbox =
+                    stream.as_ref().and_then(|it| IndexedInbox::new(it, &self.name, &config));
             }
         }
         if self.leads() {
@@ -507,7 +514,7 @@ impl Consumer {
         let mut state = self.state.lock();
         state.closed = true;
         (state.listeners, state.letter_inbox, state.filter_tokens) = (None, None, None);
-        state.pending_held = None;
+        (state.pending_held, state.inbox) = (None, None);
     }
 
     /// The monotonic clock, in nanoseconds.

@@ -10,6 +10,7 @@
 //! | [`desired`] | the target of a move or scaling |
 //! | [`extensions`] | the `ext.` keys in the metadata of streams and consumers |
 //! | [`identity`] | what tells a stream or consumer from its successor of the same name |
+//! | [`inbox_consumers`] | push consumers by the inbox that they deliver to |
 //! | [`legacy`] | moves and scaling among servers before 2.15 |
 //! | [`lifecycle`] | from when on this server carries out the table |
 //! | [`meta_state`] | the table, with the leader's proposals |
@@ -34,6 +35,7 @@ pub mod consumer_config;
 pub mod desired;
 pub mod extensions;
 pub mod identity;
+pub mod inbox_consumers;
 pub mod legacy;
 pub mod lifecycle;
 pub mod loads;

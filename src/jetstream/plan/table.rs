@@ -3,6 +3,7 @@
 
 use super::assignment::{Assigned, ConsumerAssignment, RaftGroup, StreamAssignment, read_raw};
 use super::catalog::Catalog;
+use super::inbox_consumers::{InboxConsumer, InboxConsumers};
 use super::loads::{Load, Loads};
 use super::table_size::{self, TableSize};
 use crate::base::json;
@@ -118,6 +119,7 @@ impl Change {
 pub struct Table {
     streams: SortedMap<String, SortedMap<String, Assigned>>,
     catalogs: SortedMap<String, Arc<Catalog>>,
+    inboxes: SortedMap<String, Arc<InboxConsumers>>,
     loads: Loads,
     size: TableSize,
 }
@@ -181,6 +183,11 @@ impl Table {
     /// The configurations of an account's streams.
     pub fn configs(&self, account: &str) -> Arc<Catalog> {
         self.catalogs.get(account).cloned().unwrap_or_default()
+    }
+
+    /// An account's push consumers that deliver to inboxes.
+    pub fn inbox_consumers(&self, account: &str) -> Option<&InboxConsumers> {
+        self.inboxes.get(account).map(Arc::as_ref)
     }
 
     /// What is assigned to the server with this peer id.
@@ -284,20 +291,25 @@ impl Table {
             }
             Change::StreamGone(_) => {
                 if let Some(streams) = self.streams.get_mut(account) {
-                    streams.remove(name).inspect(|gone| self.loads.remove(&gone.stream));
+                    let gone = streams.remove(name).inspect(|gone| self.loads.remove(&gone.stream));
                     if streams.is_empty() {
                         self.streams.remove(account);
                         self.catalogs.remove(account);
+                        self.inboxes.remove(account);
                     } else {
                         self.catalog_mut(account).remove(name);
+                        for consumer in gone.iter().flat_map(|gone| gone.consumers.values()) {
+                            self.index_inbox(account, Some(consumer), None);
+                        }
                     }
                 }
             }
             Change::Consumer(consumer) => {
                 if let Some(stream) = self.stream_mut(account, name) {
-                    stream.consumers.insert(consumer.name.clone(), consumer.clone());
+                    let old = stream.consumers.insert(consumer.name.clone(), consumer.clone());
                     stream.filters = Arc::default();
                     stream.newest_ns = stream.newest_ns.max(consumer.created.unix_ns());
+                    self.index_inbox(account, old.as_deref(), Some(consumer));
                 }
             }
             Change::ConsumerGone(consumer) => {
@@ -307,11 +319,25 @@ impl Table {
                     if stream.consumers.get(&consumer.name).map(group).as_ref()
                         == Some(&consumer.group.name)
                     {
-                        stream.consumers.remove(&consumer.name);
+                        let old = stream.consumers.remove(&consumer.name);
                         stream.filters = Arc::default();
+                        self.index_inbox(account, old.as_deref(), None);
                     }
                 }
             }
+        }
+    }
+
+    fn index_inbox(
+        &mut self,
+        account: &str,
+        old: Option<&ConsumerAssignment>,
+        new: Option<&ConsumerAssignment>,
+    ) {
+        let entry = |it: &ConsumerAssignment| InboxConsumer::new(&it.stream, &it.name, &it.config);
+        let (old, new) = (old.and_then(entry), new.and_then(entry));
+        if old != new {
+            Arc::make_mut(self.inboxes.entry(account.to_owned()).or_default()).replace(old, new);
         }
     }
 
@@ -384,6 +410,7 @@ impl Table {
             table.size.add(&account, table_size::of_assigned(&one));
             table.size.add_tokens(&account, table_size::filter_tokens(one.consumers.values()));
             table.loads.insert(&one.stream);
+            one.consumers.values().for_each(|it| table.index_inbox(&account, None, Some(it)));
             table.catalog_mut(&account).insert(one.stream.config.clone());
             table.streams.entry(account).or_default().insert(name.clone(), one);
         }

@@ -12,6 +12,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::group::Node;
 use crate::jetstream::plan::catalog::Catalog;
+use crate::jetstream::plan::inbox_consumers::InboxConsumers;
 use crate::jetstream::plan::offline::Offline;
 use crate::model::StreamConfig;
 use crate::store::file::layout;
@@ -31,6 +32,8 @@ pub struct JsAccount {
     pub(super) offline: Mutex<SortedMap<String, (Offline, i64)>>,
     /// The configurations of both. It changes under the lock of `streams`.
     catalog: Mutex<Arc<Catalog>>,
+    /// The consumers that are open on this server, if they deliver to inboxes.
+    pub(in crate::jetstream) inbox_consumers: Mutex<InboxConsumers>,
     is_running: Mutex<bool>,
 }
 
@@ -65,6 +68,7 @@ impl JsAccount {
             streams: Mutex::new(Rank::Streams, SortedMap::new()),
             offline: Mutex::new(Rank::Leaf, SortedMap::new()),
             catalog: Mutex::new(Rank::Leaf, Arc::default()),
+            inbox_consumers: Mutex::new(Rank::Leaf, InboxConsumers::default()),
             is_running: Mutex::new(Rank::Creating, true),
         })
     }

@@ -109,8 +109,14 @@ impl Turn<'_> {
                 Access::Read => "read",
             };
             let pattern = quote(&closed.pattern[..closed.pattern.len().min(REFUSED_NAME_MAX)]);
-            let why =
-                format!("permission guard for {}: the user may not {verb} {pattern}", closed.rule);
+            let advice = match closed.rule {
+                "rollups" => "use Nats-Rollup: sub on a subject without wildcards, or allow that",
+                _ => "allow that, or name another subject",
+            };
+            let why = format!(
+                "permission guard for {}: the user may not {verb} {pattern}; {advice}",
+                closed.rule
+            );
             if account.may_log(hub) {
                 let of = format_args!("Stream '{} > {name}'", account.name);
                 match rights.only_warn() {
