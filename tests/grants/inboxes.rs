@@ -258,8 +258,12 @@ fn the_grant_for_a_consumer_includes_its_inbox() {
     bind_to_consumers_of_others(&server);
 
     let servers = cluster_of(3, &config(&USERS), |_, _, _| {});
-    fill(&mut servers[0].client("admin"), 3);
-    bind_to_consumers_of_others(&servers[1]);
+    let mut admin = servers[0].client("admin");
+    fill(&mut admin, 1);
+    // The server that answers a creation has the consumer in its table by then.
+    let host = admin.api_ok("STREAM.INFO.S", &Value::Null)["cluster"]["leader"].take();
+    let at = (1..=3).position(|number| host == format!("n{number}")).unwrap();
+    bind_to_consumers_of_others(&servers[at]);
 }
 
 #[test]
