@@ -207,6 +207,13 @@ impl Grants {
             || self.consumes(stream.as_bytes(), name.as_bytes())
     }
 
+    /// Whether they allow the pulls and acks of any consumer.
+    pub(crate) fn has_consumers(&self) -> bool {
+        long_step::count(self.all.len() / 8);
+        let mut rights = self.all.iter().map(|grant| &grant.right);
+        rights.any(|right| matches!(right, Right::Consume(_) | Right::Own(_) | Right::Manage))
+    }
+
     /// Whether they allow pulls and acks.
     pub(crate) fn consumes(&self, stream: &[u8], name: &[u8]) -> bool {
         self.rights(stream).any(|right| match right {

@@ -1,6 +1,7 @@
 //! Accounts: each holds its own subscriptions and subject mappings.
 
 use super::account_limits::{AccountLimits, Elsewhere};
+use super::awaited_inboxes::AwaitedInboxes;
 use super::endpoint::Endpoint;
 use super::hash::Seed;
 use super::hub::{Hub, Traffic};
@@ -49,6 +50,8 @@ pub struct Account {
     pub(super) links: Links,
     keeper: ArcSwapOption<Weak<dyn Keeper>>,
     assets: ArcSwapOption<Weak<dyn Assets>>,
+    /// Its subscriptions that a new push consumer may concern.
+    pub awaited_inboxes: AwaitedInboxes,
     /// It has no JetStream, and imports the API of another account's. The server's own API then
     /// answers none of its requests.
     pub(crate) borrows_jetstream: AtomicBool,
@@ -260,6 +263,7 @@ impl Account {
             log_budget: Budget::default(),
             keeper: ArcSwapOption::empty(),
             assets: ArcSwapOption::empty(),
+            awaited_inboxes: AwaitedInboxes::default(),
             borrows_jetstream: AtomicBool::new(false),
             return_paths: Arc::default(),
             trace: ArcSwapOption::empty(),
@@ -323,6 +327,7 @@ impl Account {
     /// Registers the account's [`Assets`].
     pub fn set_assets(&self, assets: Weak<dyn Assets>) {
         self.assets.store(Some(Arc::new(assets)));
+        self.awaited_inboxes.announce_all();
     }
 
     /// Its streams and consumers, if it has JetStream on this server.

@@ -35,6 +35,7 @@
 pub mod account;
 mod account_limits;
 pub mod acknowledger;
+mod awaited_inboxes;
 pub mod batch;
 pub mod bucket;
 pub mod cache;

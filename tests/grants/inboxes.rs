@@ -46,11 +46,7 @@ fn overhear(near: &Server, far: &Server) {
         service.drain(requests);
     }
     assert!(spy.drain(overheard).is_empty() && spy.drain(overheard + 2).is_empty());
-    assert!(
-        matches!(&spy.errors[..], [error] if error.contains("Subscription")),
-        "{:?}",
-        spy.errors
-    );
+    assert_eq!(spy.errors, [""; 0]);
 }
 
 #[test]
@@ -258,12 +254,52 @@ fn the_grant_for_a_consumer_includes_its_inbox() {
     bind_to_consumers_of_others(&server);
 
     let servers = cluster_of(3, &config(&USERS), |_, _, _| {});
-    let mut admin = servers[0].client("admin");
-    fill(&mut admin, 1);
-    // The server that answers a creation has the consumer in its table by then.
-    let host = admin.api_ok("STREAM.INFO.S", &Value::Null)["cluster"]["leader"].take();
-    let at = (1..=3).position(|number| host == format!("n{number}")).unwrap();
-    bind_to_consumers_of_others(&servers[at]);
+    fill(&mut servers[0].client("admin"), 3);
+    bind_to_consumers_of_others(&servers[1]);
+}
+
+#[test]
+fn a_subscription_may_come_before_its_server_knows_the_consumer() {
+    let (alone, _) = start(&USERS);
+    let servers = cluster_of(3, &config(&USERS), |_, _, _| {});
+    fill(&mut servers[0].client("admin"), 3);
+    for server in [&alone, &servers[1]] {
+        for maker in ["admin", "boss"] {
+            let (mut maker, mut joe) = (server.client(maker), server.client("joe"));
+            let config = json!({"durable_name": "d", "deliver_subject": "_INBOX.d"});
+            let mut create = || maker.api_ok("CONSUMER.CREATE.S.d", &creation("S", config.clone()));
+            let to = create()["config"]["deliver_subject"].take();
+            server.client("admin").api_ok("CONSUMER.DELETE.S.d", &Value::Null);
+            let sid = joe.subscribe(to.as_str().unwrap());
+            joe.flush();
+            create();
+            assert_eq!(text(&joe.next(sid)), "s.a.1");
+            assert_eq!(joe.errors, [""; 0]);
+            maker.api_ok("CONSUMER.DELETE.S.d", &Value::Null);
+        }
+    }
+}
+
+#[test]
+fn a_router_that_hears_all_inboxes_passes_on_the_requests_of_a_user_with_the_grant() {
+    let users = "{user: router, password: router, permissions: {publish: worker}}
+        {user: worker, password: worker, permissions: {subscribe: worker, allow_responses: true}}";
+    let caller = user("joe", "front");
+    let server = Server::start(&format!("authorization {{ users: [{users}\n{caller}] }}"));
+    let [mut router, mut worker, mut joe] = ["router", "worker", "joe"].map(|it| server.client(it));
+    let (front, work, (inbox, answers)) =
+        (router.subscribe("front"), worker.subscribe("worker"), joe.inbox());
+    router.flush();
+    worker.flush();
+    joe.publish("front", &inbox, "", "");
+    joe.flush();
+    let reply = router.next(front).reply;
+    router.publish("worker", &reply, "", "");
+    router.flush();
+    let reply = worker.next(work).reply;
+    worker.publish(&reply, "", "", "done");
+    worker.flush();
+    assert_eq!(text(&joe.next(answers)), "done");
 }
 
 #[test]

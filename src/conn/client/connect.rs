@@ -344,8 +344,7 @@ impl Session {
         if proven.permissions.is_some() || self.who.endpoint.mark() != Mark::NONE {
             self.set_mark(ctx.mark_of(&account, proven.who.lasting_name(), &self.who.endpoint));
         }
-        let user = || self.options.as_deref().and_then(claimed_user);
-        self.review_subs(proven.permissions.as_deref(), user);
+        self.review_subs(proven.permissions.as_deref());
         let now = ctx.hub.env.clock().now();
         self.who.endpoint.set_permissions(proven.permissions.clone(), now);
         self.who.account = account;
@@ -569,7 +568,7 @@ fn named(mut options: Arc<Connect>, who: &Who) -> Arc<Connect> {
 }
 
 /// The user that a CONNECT names, as errors write it.
-fn claimed_user(options: &Connect) -> Option<String> {
+pub(super) fn claimed_user(options: &Connect) -> Option<String> {
     match (options.nkey.as_str(), options.public_user()) {
         ("", "") if options.auth_token.is_empty() => None,
         ("", "") => Some("Token \"[REDACTED]\"".to_owned()),

@@ -8,7 +8,9 @@
 //! its deliveries takes that form too.
 
 use super::asking::parts;
+use super::connect::claimed_user;
 use super::session::{Caller, Session};
+use crate::auth::grants::Grants;
 use crate::auth::permissions::Checker;
 use crate::base::text::quote;
 use crate::base::{Mono, json, long_step};
@@ -18,6 +20,7 @@ use crate::conn::guards::request_of;
 use crate::model::api::ApiRequest;
 use crate::wire::headers::{self, TRACE_DEST};
 use crate::wire::mark::{self, Joined, Mark};
+use crate::wire::subject;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -47,6 +50,10 @@ impl Bound {
 fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let mut members = json::members(object)?.into_iter();
     members.rfind(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+}
+
+fn has_consumers(user: &Checker) -> bool {
+    user.grants().is_some_and(Grants::has_consumers)
 }
 
 impl Caller {
@@ -152,7 +159,21 @@ impl Caller {
             // Clients read the deliver subject of a consumer from its information.
             Some(subject.into())
         } else {
-            (!mark::is_marked_inbox(subject)).then(|| mark.on_inbox(subject).into_vec().into())
+            // With two marks, another user's inbox gets nothing until this server learns of its consumer.
+            let may_come = || has_consumers(user) && self.consumer_at(subject).is_none();
+            (!mark::is_marked_inbox(subject) || may_come())
+                .then(|| mark.on_inbox(subject).into_vec().into())
+        }
+    }
+
+    /// Has a subscription that got the user's mark reviewed when a consumer delivers to the `written` inbox.
+    pub(super) fn await_consumer(&self, user: &Checker, written: &[u8], sub: &Arc<Subscription>) {
+        if sub.subject() != written && subject::is_literal(written) && has_consumers(user) {
+            self.account.awaited_inboxes.insert(written, sub);
+            // It may have come since the subject was chosen.
+            if self.may_consume_at(user, written) && self.consumer_at(sub.subject()).is_none() {
+                self.client.review();
+            }
         }
     }
 
@@ -170,7 +191,7 @@ impl Caller {
     }
 
     /// Replaces a subscription by one to `subject` that has the same id and limit.
-    fn move_sub(&self, old: &Arc<Subscription>, subject: &[u8]) {
+    fn move_sub(&self, old: &Arc<Subscription>, subject: &[u8]) -> Arc<Subscription> {
         self.client.drop_sub(&self.account, old);
         let new = Subscription::new(old.endpoint().clone(), subject, old.queue(), old.sid());
         new.deliver(old.delivered());
@@ -182,6 +203,7 @@ impl Caller {
         {
             self.endpoint.remove_sub(self.hub.seed, &new);
         }
+        new
     }
 }
 
@@ -194,9 +216,17 @@ impl Session {
         }
     }
 
+    /// Lets subscriptions follow the consumers that have come to their inboxes.
+    pub(super) fn review_inboxes(&self) {
+        let user = self.who.permissions.as_deref().filter(|user| user.has_inboxes());
+        if user.is_some() && !self.who.client.speaks_mqtt() {
+            self.review_subs(user);
+        }
+    }
+
     /// Ends the subscriptions that the `new` permissions forbid. Those to inboxes get or lose their mark
     /// if `$CAN.inbox` comes or goes, unless a consumer delivers there: each delivery is checked.
-    pub(super) fn review_subs(&self, new: Option<&Checker>, user: impl Fn() -> Option<String>) {
+    pub(super) fn review_subs(&self, new: Option<&Checker>) {
         let (who, old) = (&self.who, self.who.permissions.as_deref());
         if new.is_none() && !old.is_some_and(Checker::has_inboxes) {
             return;
@@ -211,9 +241,9 @@ impl Session {
             let held =
                 new.map_or(Some(written.into()), |new| who.held_subject(new, written, queue));
             if let Some(held) = held {
-                if *held != *sub.subject() && who.consumer_at(sub.subject()).is_none() {
-                    who.move_sub(&sub, &held);
-                }
+                let moves = *held != *sub.subject() && who.consumer_at(sub.subject()).is_none();
+                let kept = if moves { who.move_sub(&sub, &held) } else { sub.clone() };
+                new.inspect(|new| who.await_consumer(new, written, &kept));
                 continue;
             }
             who.client.drop_sub(&who.account, &sub);
@@ -225,7 +255,7 @@ impl Session {
             who.client.send_err(&format!("Permissions Violation for Subscription to {what}"));
             who.hub.log.info(format_args!(
                 "Removed sub {what} for {} - not authorized",
-                user().as_deref().unwrap_or("User \"N/A\""),
+                self.options.as_deref().and_then(claimed_user).as_deref().unwrap_or("User \"N/A\""),
             ));
         }
     }

@@ -55,9 +55,10 @@ impl Session {
         Ok(Box::new(identity))
     }
 
-    /// Revalidates the user against its account's new claims.
+    /// Revalidates the user against its account's new claims, and its inboxes against new consumers.
     pub(crate) fn review(&mut self) {
         self.who.endpoint.set_flag(flag::REVIEW, false);
+        self.review_inboxes();
         let client = self.who.client.clone();
         let (Some(operator), Some(member)) = (&self.who.ctx().operator, &self.member) else {
             return;

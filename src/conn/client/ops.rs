@@ -358,6 +358,9 @@ impl Caller {
                     return Flow::Continue(());
                 };
                 batch.change(change);
+                if let Some(user) = &self.permissions {
+                    self.await_consumer(user, subject, &sub);
+                }
             }
             Err(Some(_)) => {}
             Err(None) => return Flow::Continue(()),

@@ -27,14 +27,14 @@ impl Guarded<'_> {
         beacon: &Beacon,
         now: Mono,
     ) -> Option<Joined> {
-        if !mark::is_marked_inbox(reply) {
-            if user.has_inbox(reply) {
-                let marked = self.endpoint.mark().on_inbox(reply);
-                if !self.passes_on(user, reply, &marked) {
-                    return Some(marked);
-                }
-            } else if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
+        if !user.has_inbox(reply) {
+            if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
                 return None;
+            }
+        } else if !mark::is_marked_inbox(reply) {
+            let marked = self.endpoint.mark().on_inbox(reply);
+            if !self.passes_on(user, reply, &marked) {
+                return Some(marked);
             }
         }
         self.bound_by_path(user, reply, beacon, now)

@@ -120,7 +120,8 @@ impl Assets {
         self.enabled.get(name)
     }
 
-    fn accounts(&self) -> Vec<Arc<JsAccount>> {
+    /// All accounts with JetStream.
+    pub fn accounts(&self) -> Vec<Arc<JsAccount>> {
         self.enabled.all()
     }
 

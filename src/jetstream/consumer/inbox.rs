@@ -17,6 +17,7 @@ impl IndexedInbox {
         let account = stream.account.upgrade().filter(|_| !stream.ctx.is_clustered())?;
         let entry = InboxConsumer::new(&stream.name, name, config)?;
         account.inbox_consumers.lock().replace(None, Some(entry.clone()));
+        account.account.awaited_inboxes.announce(config.deliver_subject.as_bytes());
         Some(Box::new(Self { account: stream.account.clone(), entry }))
     }
 }

@@ -18,6 +18,9 @@ impl Cluster {
             Event::Restore(snapshot) => {
                 let table = Table::decode(&snapshot.data)?;
                 self.node.meta.lock().restore(table);
+                for account in self.assets.accounts() {
+                    account.account.awaited_inboxes.announce_all();
+                }
                 if self.node.is_live() {
                     self.assets.reconcile_all();
                 }
@@ -151,6 +154,12 @@ impl Cluster {
                 }
                 before
             };
+            if let Change::Consumer(new) = &change
+                && !new.config.deliver_subject.is_empty()
+                && let Some(account) = self.assets.account(new.account())
+            {
+                account.account.awaited_inboxes.announce(new.config.deliver_subject.as_bytes());
+            }
             if is_live {
                 self.assets.apply_change(&change, &before);
             }
