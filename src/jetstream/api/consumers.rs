@@ -20,74 +20,66 @@ use crate::wire::headers;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-impl CreateConsumerRequest {
-    /// Reads a request and checks its names against its subject.
-    ///
-    /// # Errors
-    /// If the request is malformed, or its names differ from the subject's.
-    pub(super) fn read(call: &Call<'_>) -> Result<Self, ApiError> {
-        let mut request = match (&*call.name(1), &*call.name(3)) {
-            ("DURABLE", _) => Self::durable(call),
-            (_, "") => Self::ephemeral(call),
-            _ => Self::any(call),
-        }?;
-        if (request.config.direct || request.config.sourcing) && is_from_client(call) {
-            consumer_config::mark_as_clients(&mut request.config);
-        }
-        Ok(request)
+/// Reads a request to create a consumer, and checks its names against its subject.
+///
+/// # Errors
+/// If the request is malformed, or its names differ from the subject's.
+pub(super) fn read_creation(call: &Call<'_>) -> Result<CreateConsumerRequest, ApiError> {
+    let mut request = match (&*call.name(1), &*call.name(3)) {
+        ("DURABLE", _) => read_durable(call),
+        (_, "") => read_ephemeral(call),
+        _ => read_any(call),
+    }?;
+    if (request.config.direct || request.config.sourcing) && is_from_client(call) {
+        consumer_config::mark_as_clients(&mut request.config);
     }
+    Ok(request)
+}
 
-    /// `CONSUMER.CREATE.<stream>`: not durable, with a name or without.
-    fn ephemeral(call: &Call<'_>) -> Result<Self, ApiError> {
-        let request: Self = call.body()?;
-        check_names(call, 2, &request, &request.config.name)?;
-        match request.config.durable_name.is_empty() {
-            true => Ok(request),
-            false => Err(errors::CONSUMER_EPHEMERAL_WITH_DURABLE_NAME),
-        }
+/// `CONSUMER.CREATE.<stream>`: not durable, with a name or without.
+fn read_ephemeral(call: &Call<'_>) -> Result<CreateConsumerRequest, ApiError> {
+    let request: CreateConsumerRequest = call.body()?;
+    check_names(call, 2, &request, &request.config.name)?;
+    match request.config.durable_name.is_empty() {
+        true => Ok(request),
+        false => Err(errors::CONSUMER_EPHEMERAL_WITH_DURABLE_NAME),
     }
+}
 
-    /// `CONSUMER.DURABLE.CREATE.<stream>.<consumer>`.
-    fn durable(call: &Call<'_>) -> Result<Self, ApiError> {
-        let mut request: Self = call.body()?;
-        let name = call.name(4);
-        check_names(call, 3, &request, &name)?;
-        if request.config.durable_name.is_empty() {
-            return Err(errors::CONSUMER_DURABLE_NAME_NOT_SET);
-        }
-        if request.config.durable_name != name {
-            return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
-        }
-        request.config.name = name;
-        Ok(request)
+/// `CONSUMER.DURABLE.CREATE.<stream>.<consumer>`.
+fn read_durable(call: &Call<'_>) -> Result<CreateConsumerRequest, ApiError> {
+    let mut request: CreateConsumerRequest = call.body()?;
+    let name = call.name(4);
+    check_names(call, 3, &request, &name)?;
+    if request.config.durable_name.is_empty() {
+        return Err(errors::CONSUMER_DURABLE_NAME_NOT_SET);
     }
+    if request.config.durable_name != name {
+        return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
+    }
+    request.config.name = name;
+    Ok(request)
+}
 
-    /// `CONSUMER.CREATE.<stream>.<consumer>[.<filter>]`: any kind. The filter is there so that
-    /// permissions can limit which subjects a client may read.
-    fn any(call: &Call<'_>) -> Result<Self, ApiError> {
-        let mut request: Self = call.body()?;
-        let name = call.name(3);
-        check_names(call, 2, &request, &name)?;
-        let config = &mut request.config;
-        if !config.durable_name.is_empty() && config.durable_name != name {
-            return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
-        }
-        config.name = name;
-        let filter = call.rest(4);
-        if !filter.is_empty() && !config.filter_subjects.is_empty() {
-            return Err(errors::CONSUMER_MULTIPLE_FILTERS_NOT_ALLOWED);
-        }
-        if !filter.is_empty() && config.filter_subject != filter {
-            return Err(errors::CONSUMER_CREATE_FILTER_SUBJECT_MISMATCH);
-        }
-        Ok(request)
+/// `CONSUMER.CREATE.<stream>.<consumer>[.<filter>]`: any kind. The filter is there so that
+/// permissions can limit which subjects a client may read.
+fn read_any(call: &Call<'_>) -> Result<CreateConsumerRequest, ApiError> {
+    let mut request: CreateConsumerRequest = call.body()?;
+    let name = call.name(3);
+    check_names(call, 2, &request, &name)?;
+    let config = &mut request.config;
+    if !config.durable_name.is_empty() && config.durable_name != name {
+        return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
     }
-
-    /// Whether the request is for a mirror's or source's ephemeral consumer, which lasts only while
-    /// that stream is connected.
-    pub fn is_transient(&self, retention: RetentionPolicy) -> bool {
-        self.config.direct && (!self.config.sourcing || retention == RetentionPolicy::Limits)
+    config.name = name;
+    let filter = call.rest(4);
+    if !filter.is_empty() && !config.filter_subjects.is_empty() {
+        return Err(errors::CONSUMER_MULTIPLE_FILTERS_NOT_ALLOWED);
     }
+    if !filter.is_empty() && config.filter_subject != filter {
+        return Err(errors::CONSUMER_CREATE_FILTER_SUBJECT_MISMATCH);
+    }
+    Ok(request)
 }
 
 /// Whether a client sent the request, and not a stream of this server, of its cluster or of a leaf
@@ -115,8 +107,7 @@ fn check_names(
 
 /// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`.
 pub(super) fn create(call: &Call<'_>) -> Answer {
-    let mut request =
-        call.new_consumer.take().unwrap_or_else(|| CreateConsumerRequest::read(call))?;
+    let mut request = call.new_consumer.take().unwrap_or_else(|| read_creation(call))?;
     let config = &mut request.config;
     let is_named_source = config.direct && config.sourcing && !config.name.is_empty();
     if let (Mode::Clustered(cluster), Role::MetaLeader) = (&call.mode, call.role) {

@@ -1,8 +1,8 @@
 //! Keeps a consumer of a standalone server in its account's index of inboxes. In a cluster, the table has it.
 
+use super::Consumer;
 use crate::jetstream::plan::inbox_consumers::InboxConsumer;
-use crate::jetstream::stream::{JsAccount, Stream};
-use crate::model::ConsumerConfig;
+use crate::jetstream::stream::JsAccount;
 use std::sync::Weak;
 
 /// The entry of one consumer, until this is dropped.
@@ -13,12 +13,13 @@ pub(super) struct IndexedInbox {
 }
 
 impl IndexedInbox {
-    pub(super) fn new(stream: &Stream, name: &str, config: &ConsumerConfig) -> Option<Box<Self>> {
-        let account = stream.account.upgrade().filter(|_| !stream.ctx.is_clustered())?;
-        let entry = InboxConsumer::new(&stream.name, name, config)?;
+    pub(super) fn new(consumer: &Consumer) -> Option<Self> {
+        let stream = consumer.stream.upgrade().filter(|_| !consumer.ctx.is_clustered())?;
+        let (account, config) = (stream.account.upgrade()?, consumer.config());
+        let entry = InboxConsumer::new(&stream.name, &consumer.name, &config)?;
         account.inbox_consumers.lock().replace(None, Some(entry.clone()));
         account.account.awaited_inboxes.announce(config.deliver_subject.as_bytes());
-        Some(Box::new(Self { account: stream.account.clone(), entry }))
+        Some(Self { account: stream.account.clone(), entry })
     }
 }
 

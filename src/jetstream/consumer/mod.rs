@@ -76,7 +76,6 @@ use crate::store::file::spelling;
 use crate::store::stream::StoredMessage;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use core::{Core, Names};
-use inbox::IndexedInbox;
 use letters::DeadLetterInbox;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -150,8 +149,6 @@ struct State {
     pending_held: Option<Box<Charge>>,
     /// Watches for interest in the deliver subject.
     listeners: Option<Arc<InterestWatch>>,
-    /// Lets users with grants find the consumer by its deliver subject.
-    inbox: Option<Box<IndexedInbox>>,
     /// Receives the answers to dead letters.
     letter_inbox: Option<Arc<DeadLetterInbox>>,
     /// The earliest deadline queued for this consumer.
@@ -265,7 +262,6 @@ impl Consumer {
             filter_tokens: hold_filters(&account, &config),
             pending_held: None,
             listeners: None,
-            inbox: IndexedInbox::new(stream, &name, &config),
             letter_inbox: None,
             timer: None,
             removal_at: Mono(0),
@@ -360,8 +356,6 @@ impl Consumer {
                 || old.deliver_group != config.deliver_group
             {
                 state.listeners = None;
-                state.inbox =
-                    stream.as_ref().and_then(|it| IndexedInbox::new(it, &self.name, &config));
             }
         }
         if self.leads() {
@@ -514,7 +508,7 @@ impl Consumer {
         let mut state = self.state.lock();
         state.closed = true;
         (state.listeners, state.letter_inbox, state.filter_tokens) = (None, None, None);
-        (state.pending_held, state.inbox) = (None, None);
+        state.pending_held = None;
     }
 
     /// The monotonic clock, in nanoseconds.

@@ -1,6 +1,7 @@
 //! Timers of a consumer, and interest in its deliver subject.
 
 use super::core::Inactivity;
+use super::inbox::IndexedInbox;
 use super::outlet::Out;
 use super::{Consumer, State, StreamExt};
 use crate::base::Mono;
@@ -38,6 +39,8 @@ pub struct InterestWatch {
     is_armed: AtomicBool,
     /// `importers` is no longer right, after a reload or since an account was loaded.
     is_outdated: AtomicBool,
+    /// Lets users with grants find the consumer by its deliver subject.
+    _inbox: Option<IndexedInbox>,
 }
 
 impl Watcher for InterestWatch {
@@ -130,6 +133,7 @@ impl Consumer {
             consumer: Arc::downgrade(self),
             ctx: self.ctx.clone(),
             importers: importers.iter().map(weak).collect(),
+            _inbox: IndexedInbox::new(self),
             is_armed: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
         });

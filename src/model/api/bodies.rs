@@ -5,7 +5,7 @@
 
 use super::errors::ApiError;
 use crate::base::json::is_zero;
-use crate::model::{ConsumerAction, ConsumerConfig};
+use crate::model::{ConsumerAction, ConsumerConfig, RetentionPolicy};
 use serde::{Deserialize, Serialize};
 
 /// The fields of `STREAM.CREATE` and `STREAM.UPDATE` besides the configuration.
@@ -93,6 +93,12 @@ impl CreateConsumerRequest {
     /// Creates the consumer, or updates it.
     pub(crate) fn new(stream: &str, config: ConsumerConfig) -> Self {
         Self { stream_name: stream.to_owned(), config, ..Self::default() }
+    }
+
+    /// Whether the request is for a mirror's or source's ephemeral consumer, which lasts only while
+    /// that stream is connected.
+    pub(crate) fn is_transient(&self, retention: RetentionPolicy) -> bool {
+        self.config.direct && (!self.config.sourcing || retention == RetentionPolicy::Limits)
     }
 }
 

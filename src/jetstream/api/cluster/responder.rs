@@ -1,6 +1,7 @@
 //! Picks the server that handles a request. Every server gets it, and decides for itself.
 
 use super::ClusterApi;
+use crate::jetstream::api::consumers::read_creation;
 use crate::jetstream::api::replay::letters_stream;
 use crate::jetstream::api::{Call, Outcome, PREFIX, Place, Role, topic};
 use crate::jetstream::consumer::StreamExt;
@@ -10,7 +11,6 @@ use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::table::Table;
 use crate::model::Time;
-use crate::model::api::CreateConsumerRequest;
 
 impl ClusterApi {
     /// Why this server handles a request.
@@ -94,7 +94,7 @@ impl ClusterApi {
     /// bypasses the meta group, and exists only on the server that led the stream when it began.
     pub(super) fn origin(&self, call: &Call<'_>) -> Option<String> {
         let mut decoded = call.new_consumer.borrow_mut();
-        let decoded = decoded.get_or_insert_with(|| CreateConsumerRequest::read(call));
+        let decoded = decoded.get_or_insert_with(|| read_creation(call));
         let request = decoded.as_ref().ok().filter(|it| it.config.direct)?;
         let stream = self.read_latest_table(|table| {
             Some(table.get(&call.account.account.name, &request.stream_name)?.stream.config.clone())
