@@ -12,6 +12,10 @@ use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::table::Table;
 use crate::model::Time;
 
+/// A group has no leader for a moment while that moves. A request for information waits this many tries for the
+/// next one. Other requests must not: the last leader may have carried them out.
+const HAND_OVER_TRIES: u8 = 4;
+
 impl ClusterApi {
     /// Why this server handles a request.
     ///
@@ -210,6 +214,9 @@ impl ClusterApi {
             Some(group) => match who() {
                 Responder::Here => Ok(()),
                 Responder::Soon => Err(Outcome::Again),
+                Responder::Nobody if is_info(call) && call.request.tries < HAND_OVER_TRIES => {
+                    Err(Outcome::Again)
+                }
                 Responder::NotOpen if !leaderless && group.has(self.node.id) && is_info(call) => {
                     Err(Outcome::Again)
                 }
