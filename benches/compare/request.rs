@@ -40,6 +40,10 @@ impl Requests {
         let shared = Arc::new(Shared::default());
         let mut responder = Client::new(&server.far, "SUB work.requests 1\r\n")?;
         let mut requester = Client::new(&server.target, "SUB _INBOX.compare.* 1\r\n")?;
+        if server.pids().len() > 1 {
+            server.target.await_interest_of(&server.far)?;
+            server.far.await_interest_of(&server.target)?;
+        }
         let (one, other) = (shared.clone(), shared.clone());
         let responder = std::thread::spawn(move || responder.respond(&one));
         let requester = std::thread::spawn(move || requester.request(in_flight, &other));

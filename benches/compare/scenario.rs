@@ -49,7 +49,7 @@ impl Scenario {
     /// The servers that alternate in a round.
     pub fn lanes(&self, args: &Args) -> Vec<Lane> {
         let mut lanes = vec![Lane::Ours];
-        if self.settings != Settings::MqttDefaults {
+        if !matches!(self.settings, Settings::MqttDefaults | Settings::Grants) {
             lanes.push(Lane::Upstream);
         }
         if matches!(self.load, Load::Mqtt(_)) {
@@ -58,7 +58,12 @@ impl Scenario {
         }
         if matches!(
             self.settings,
-            Settings::Permissions | Settings::Mappings | Settings::Users | Settings::Imports
+            Settings::Permissions
+                | Settings::Mappings
+                | Settings::Users
+                | Settings::Imports
+                | Settings::Service
+                | Settings::Grants
         ) {
             lanes.push(Lane::OursPlain);
         }
@@ -203,6 +208,18 @@ fn mesh() -> Vec<Scenario> {
         apart("route-1x1", "1x1 across a route, 128 B", Settings::Route, fan(1)),
         apart("route-fan-10", "fan-out 10 across a route, 128 B", Settings::Route, fan(10)),
         apart("leaf-1x1", "1x1 from a leaf node to its hub, 128 B", Settings::Leaf, fan(1)),
+        apart(
+            "route-request-1",
+            "request/reply across a route, 1 in flight, 128 B",
+            Settings::Route,
+            requests(1),
+        ),
+        apart(
+            "leaf-request-1",
+            "request/reply from a leaf node, 1 in flight, 128 B",
+            Settings::Leaf,
+            requests(1),
+        ),
         apart("websocket-fan-10", "fan-out 10 over WebSocket, 128 B", Settings::Websocket, fan(10)),
         apart("route-subs", "100,000 subscriptions reach a peer", Settings::Route, subscriptions),
     ]
@@ -276,7 +293,42 @@ fn core() -> Vec<Scenario> {
     let configured = configured.map(|(name, title, settings, topics)| {
         apart(name, title, settings, flow(1, 1, 128, topics))
     });
-    let title = "request/reply over an import, 64 in flight, 128 B";
-    let service = apart("import-service", title, Settings::Imports, requests(64));
-    plain.chain(configured).chain([service]).collect()
+    let services = [
+        (
+            "import-service",
+            "request/reply over an import, 64 in flight, 128 B",
+            Settings::Imports,
+            64,
+        ),
+        (
+            "import-request-1",
+            "request/reply over an import, 1 in flight, 128 B",
+            Settings::Imports,
+            1,
+        ),
+        ("tls-request-1", "request/reply over TLS, 1 in flight, 128 B", Settings::Tls, 1),
+        (
+            "allowed-request-1",
+            "request/reply with permissions, 1 in flight, 128 B",
+            Settings::Service,
+            1,
+        ),
+        (
+            "allowed-request-64",
+            "request/reply with permissions, 64 in flight, 128 B",
+            Settings::Service,
+            64,
+        ),
+        ("granted-request-1", "request/reply with grants, 1 in flight, 128 B", Settings::Grants, 1),
+        (
+            "granted-request-64",
+            "request/reply with grants, 64 in flight, 128 B",
+            Settings::Grants,
+            64,
+        ),
+    ];
+    let services = services.map(|(name, title, settings, in_flight)| {
+        apart(name, title, settings, requests(in_flight))
+    });
+    plain.chain(configured).chain(services).collect()
 }

@@ -21,6 +21,10 @@ pub enum Settings {
     Tls,
     /// Users whose permissions list subjects to publish and to subscribe to.
     Permissions,
+    /// A caller with an `allow` list, and a service that may only respond.
+    Service,
+    /// The same with grants for both, which upstream does not have.
+    Grants,
     /// 100 subject mappings.
     Mappings,
     /// 1,000 users with passwords.
@@ -84,7 +88,9 @@ impl Settings {
     /// Where subscribers connect, given the last server's target and the first one's ports.
     pub fn far(self, last: &Target, ports: &Ports) -> Target {
         match self {
-            Settings::Imports => Target { login: Some(login(2)), ..last.clone() },
+            Settings::Imports | Settings::Service | Settings::Grants => {
+                Target { login: Some(login(2)), ..last.clone() }
+            }
             Settings::Mqtt | Settings::MqttDefaults => Target::plain(ports.other),
             Settings::Shape(_) => Target::plain(ports.edge),
             _ => last.clone(),
@@ -111,6 +117,10 @@ impl Settings {
             Settings::Permissions => {
                 target.login = Some(login(1));
                 permissions()
+            }
+            Settings::Service | Settings::Grants => {
+                target.login = Some(login(1));
+                service(self == Settings::Grants)
             }
             Settings::Mappings => mappings(),
             Settings::Users => {
@@ -195,6 +205,22 @@ fn permissions() -> String {
         );
     }
     text + "  ]\n}\n"
+}
+
+fn service(has_grants: bool) -> String {
+    let (inbox, more) = match has_grants {
+        true => ("$CAN.inbox", "'$CAN.kv-read.CONFIG'"),
+        false => ("_INBOX.>", "audit"),
+    };
+    format!(
+        "authorization {{ users: [
+  {{ user: user1, password: password-1, permissions: {{
+    publish: [work.requests, {more}], subscribe: '{inbox}' }} }}
+  {{ user: user2, password: password-2, permissions: {{
+    publish: [{more}], subscribe: [work.requests, '{inbox}'], allow_responses: true }} }}
+] }}
+"
+    )
 }
 
 fn mappings() -> String {
