@@ -78,7 +78,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use core::{Core, Names};
 use letters::DeadLetterInbox;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Weak};
 use timers::InterestWatch;
 use turn::Steps;
@@ -106,7 +106,7 @@ pub struct Consumer {
     /// Whether work under its lock may wait for the disk.
     disk_use: DiskUse,
     /// The number of [`Hold`]s.
-    holds: AtomicUsize,
+    holds: AtomicU32,
     /// The server chose the name.
     is_nameless: AtomicBool,
     /// See [`Consumer::is_aborted`].
@@ -291,7 +291,7 @@ impl Consumer {
             endpoint: account.endpoint().clone(),
             steps: Steps::new(me, disk_use),
             disk_use,
-            holds: AtomicUsize::new(0),
+            holds: AtomicU32::new(0),
             is_nameless: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
             state: Mutex::new(Rank::Consumer, state),
