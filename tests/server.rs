@@ -25,3 +25,4 @@ mod store_damaged;
 mod store_files;
 mod store_load;
 mod tokens;
+mod volumes;

@@ -24,6 +24,10 @@ impl Server {
         loop {
             let is_full = !space.admits(0);
             match (std::mem::replace(&mut was_full, is_full), is_full) {
+                (false, true) if space.lacks_inodes() && space.free() >= START_ROOM => log.warn(format_args!(
+                    "JetStream's disk has no free inodes, so streams in files refuse messages. Delete \
+                     streams or consumers, or other files on the volume"
+                )),
                 (false, true) => log.warn(format_args!(
                     "JetStream's disk is full, so streams in files refuse messages. Purge or delete \
                      streams, or make room on the volume"

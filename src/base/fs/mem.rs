@@ -117,10 +117,15 @@ impl Fs for MemFs {
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         match self.0.lock().get(path) {
-            Some(Node::File(c)) => {
-                Ok(Metadata { len: c.lock().len() as u64, is_dir: false, modified_ns: 0 })
+            Some(Node::File(c)) => Ok(Metadata {
+                len: c.lock().len() as u64,
+                is_dir: false,
+                is_sparse: false,
+                modified_ns: 0,
+            }),
+            Some(Node::Dir) => {
+                Ok(Metadata { len: 0, is_dir: true, is_sparse: false, modified_ns: 0 })
             }
-            Some(Node::Dir) => Ok(Metadata { len: 0, is_dir: true, modified_ns: 0 }),
             None => Err(not_found()),
         }
     }

@@ -57,6 +57,8 @@ pub struct OpenMode {
 pub struct Metadata {
     /// Length in bytes.
     pub len: u64,
+    /// Whether the file takes less room than its length.
+    pub is_sparse: bool,
     /// Whether it is a directory.
     pub is_dir: bool,
     /// Last change, nanoseconds since the Unix epoch.
@@ -153,13 +155,20 @@ pub trait Fs: Send + Sync {
     fn volume_size(&self, _path: &Path) -> Option<u64> {
         None
     }
+    /// How many more files the file system that holds the path can have, if it counts them.
+    fn free_inodes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
     /// Whether Windows' rules for names hold.
     fn has_windows_names(&self) -> bool {
         cfg!(windows)
     }
     /// Creates or extends a file to `len` bytes that take room on the disk. It may get only a part.
     fn allocate(&self, path: &Path, len: u64) -> io::Result<()> {
-        fill(&*self.open(path, OpenMode { write: true, create: true, ..OpenMode::default() })?, len)
+        let file =
+            self.open(path, OpenMode { write: true, create: true, ..OpenMode::default() })?;
+        let end = file.len()?;
+        file.write_at(&vec![0; len.saturating_sub(end) as usize], end)
     }
 
     /// Locks a store's directory against other processes, until the lock is dropped or the process
@@ -244,12 +253,6 @@ pub fn copy_tree(source: &dyn Fs, from: &Path, target: &dyn Fs, to: &Path) -> io
     source.read_dir(from)?.iter().try_for_each(|path| {
         copy_tree(source, path, target, &to.join(path.file_name().unwrap_or_default()))
     })
-}
-
-/// [`Fs::allocate`] by writing zeros.
-fn fill(file: &dyn File, len: u64) -> io::Result<()> {
-    let end = file.len()?;
-    file.write_at(&vec![0; len.saturating_sub(end) as usize], end)
 }
 
 /// [`Fs::sync_tree`] with one sync for each file and directory.

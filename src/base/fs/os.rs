@@ -2,7 +2,7 @@
 
 use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing, folders};
 use crate::base::sorted::Sort as _;
-use crate::base::{host, long_step};
+use crate::base::{Rng, host, long_step};
 use std::io::{self, IoSlice, Write};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -160,7 +160,12 @@ impl Fs for OsFs {
             .modified()?
             .duration_since(std::time::UNIX_EPOCH)
             .map_or(0, |d| i64::try_from(d.as_nanos()).unwrap_or(i64::MAX));
-        Ok(Metadata { len: meta.len(), is_dir: meta.is_dir(), modified_ns })
+        Ok(Metadata {
+            len: meta.len(),
+            is_sparse: host::is_sparse(&meta),
+            is_dir: meta.is_dir(),
+            modified_ns,
+        })
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
@@ -275,12 +280,24 @@ impl Fs for OsFs {
 
     fn allocate(&self, path: &Path, len: u64) -> io::Result<()> {
         let file = open(path, OpenMode { write: true, create: true, ..OpenMode::default() })?;
-        match host::allocate(&file, len) {
-            Err(e) if e.kind() == io::ErrorKind::Unsupported => {
-                super::fill(&OsFile { file, append: false }, len)
-            }
-            allocated => allocated,
+        let end = file.metadata()?.len();
+        let Some(missing @ 1..) = len.checked_sub(end) else { return Ok(()) };
+        // XFS wants free room for the whole range, also for a part that the file has.
+        match host::allocate(&file, end, missing) {
+            Ok(()) if !host::is_sparse(&file.metadata()?) => return Ok(()),
+            // ZFS only checks that the room is there, and makes a hole.
+            Ok(()) => file.set_len(end)?,
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => {}
+            Err(e) => return Err(e),
         }
+        // Zeros would take no room where files are compressed.
+        let mut noise = vec![0; missing as usize];
+        Rng::from_seed(end).fill(&mut noise);
+        host::write_all_at(&file, &noise, end)
+    }
+
+    fn free_inodes(&self, path: &Path) -> Option<u64> {
+        host::free_inodes(path)
     }
 }
 

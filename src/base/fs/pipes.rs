@@ -55,6 +55,10 @@ impl Fs for PipesKept {
         OsFs.volume_size(path)
     }
 
+    fn free_inodes(&self, path: &Path) -> Option<u64> {
+        OsFs.free_inodes(path)
+    }
+
     fn available(&self, path: &Path) -> Option<u64> {
         OsFs.available(path)
     }

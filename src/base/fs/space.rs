@@ -2,7 +2,7 @@
 //!
 //! Making room takes writes itself: acks, tombstones, Raft entries, snapshots. So a file holds some room
 //! back, and a write that finds the disk full takes what it needs from there and is repeated. The store
-//! sees an error only once that file is empty. Callers keep it from coming to that:
+//! sees an error only once that file is empty. Empty files beside it hold inodes back in the same way. Callers keep it from coming to that:
 //!
 //! | before | they ask | which is false |
 //! | --- | --- | --- |
@@ -25,12 +25,18 @@ const RESERVE_MAX: u64 = 8 << 20;
 const RESERVE_SHARE: u64 = 16;
 /// The reserve is given up in this many steps, since other programs may take what is free.
 const STEPS: u64 = 32;
+/// The reserve has this many empty files, where a volume can run out of inodes.
+const SPARE_FILES: u64 = 16;
 /// Room is tight below this many times the reserve.
 const TIGHT: u64 = 4;
 
 /// Whether an error says that there is no room.
 pub fn is_no_room(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+fn spare_file(dir: &Path, number: u64) -> PathBuf {
+    dir.join(SCRATCH).join(format!("{RESERVE}.{number}"))
 }
 
 /// A file system whose writes in the store's folder can draw on a reserve. Clones share it.
@@ -49,6 +55,8 @@ struct Shared {
     /// The size that the reserve should have, and the one that it has.
     wanted: AtomicU64,
     held: AtomicU64,
+    /// How many of the [`SPARE_FILES`] it lacks; always the last ones.
+    missing_files: AtomicU64,
     /// Held while the reserve changes.
     resizing: Mutex<()>,
     /// Bytes that are in a log, and may still have to be written to a stream.
@@ -65,6 +73,7 @@ impl Space {
             written: 0.into(),
             wanted: 0.into(),
             held: 0.into(),
+            missing_files: 0.into(),
             resizing: Mutex::new(Rank::Reserve, ()),
             owed: 0.into(),
         }))
@@ -73,7 +82,15 @@ impl Space {
     /// Watches the volume of a store, whose lock the caller holds, and fills the reserve. Blocks.
     pub fn watch(&self, dir: &Path) {
         self.0.dir.store(Some(Arc::new(dir.to_owned())));
+        let (fs, reserve) = (&self.0.fs, dir.join(SCRATCH).join(RESERVE));
+        // A copy of the store may have made a hole of it.
+        if fs.metadata(&reserve).is_ok_and(|found| found.is_sparse) {
+            _ = fs.remove_file(&reserve);
+        }
         self.0.held.store(self.reserve_len(dir), Relaxed);
+        let lacks = |number: &u64| fs.metadata(&spare_file(dir, *number)).is_err();
+        let first_missing = fs.free_inodes(dir).and_then(|_| (0..SPARE_FILES).find(lacks));
+        self.0.missing_files.store(first_missing.map_or(0, |first| SPARE_FILES - first), Relaxed);
         self.0.owed.store(0, Relaxed);
         self.refresh();
     }
@@ -98,6 +115,26 @@ impl Space {
             self.0.held.store(self.reserve_len(&dir), Relaxed);
             self.look(&dir);
         }
+        self.add_spare_files(&dir);
+    }
+
+    fn add_spare_files(&self, dir: &Path) {
+        let (fs, missing) = (&self.0.fs, &self.0.missing_files);
+        // A few inodes stay free, as with the bytes. Some file systems always report none, so 0 is worth a try.
+        let is_scarce =
+            || fs.free_inodes(dir).is_some_and(|free| (1..=SPARE_FILES / 2).contains(&free));
+        while self.lacks_inodes()
+            && !is_scarce()
+            && fs.create_dir_all(&dir.join(SCRATCH)).is_ok()
+            && fs.write(&spare_file(dir, SPARE_FILES - missing.load(Relaxed)), b"", 0).is_ok()
+        {
+            missing.fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// Whether the reserve is short of inodes, because the volume has had none left.
+    pub fn lacks_inodes(&self) -> bool {
+        self.0.missing_files.load(Relaxed) > 0
     }
 
     /// Free bytes without the reserve; `u64::MAX` if that is unknown.
@@ -113,7 +150,7 @@ impl Space {
     /// Bytes of new messages that may be taken. A replicated one is written twice.
     pub fn admitted(&self) -> u64 {
         let wanted = self.0.wanted.load(Relaxed);
-        if self.0.held.load(Relaxed) < wanted {
+        if self.0.held.load(Relaxed) < wanted || self.lacks_inodes() {
             return 0;
         }
         // A little stays free in any case, so the reserve is only needed if others fill the volume.
@@ -174,6 +211,13 @@ impl Space {
     fn release(&self) -> bool {
         let Some(dir) = self.0.dir.load_full() else { return false };
         let _resizing = self.0.resizing.lock();
+        if self.0.fs.free_inodes(&dir) == Some(0)
+            && let Some(last) = (SPARE_FILES - 1).checked_sub(self.0.missing_files.load(Relaxed))
+        {
+            self.0.missing_files.fetch_add(1, Relaxed);
+            _ = self.0.fs.remove_file(&spare_file(&dir, last));
+            return true;
+        }
         let held = self.0.held.load(Relaxed);
         let rest = held.saturating_sub((self.0.wanted.load(Relaxed) / STEPS).max(1));
         let mode = OpenMode { write: true, ..OpenMode::default() };

@@ -42,9 +42,9 @@ pub fn volume_size(path: &Path) -> Option<u64> {
     Some(found.f_blocks.saturating_mul(found.f_frsize))
 }
 
-/// Gives a file room for `len` bytes without writing them. Not every file system can.
-pub fn allocate(file: &File, len: u64) -> io::Result<()> {
-    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len)?)
+/// Gives a file room for `len` bytes at `offset` without writing them. Not every file system can.
+pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), offset, len)?)
 }
 
 /// Makes a file durable with `how`, which is one of std's two syncs.

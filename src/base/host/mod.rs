@@ -26,8 +26,9 @@ use {windows as family, windows as system};
 
 pub(crate) use family::{EventLog, open_files_limit};
 pub(super) use family::{
-    create_dir_all, device, hostname, is_regular, open, raise_open_files_limit, read_at,
-    stderr_is_file, stderr_is_terminal, sync_dir, wording, write_all_at, write_vectored_at,
+    create_dir_all, device, free_inodes, hostname, is_regular, is_sparse, open,
+    raise_open_files_limit, read_at, stderr_is_file, stderr_is_terminal, sync_dir, wording,
+    write_all_at, write_vectored_at,
 };
 pub(super) use procfs::BOOT_ID;
 pub(super) use system::{

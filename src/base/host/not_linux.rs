@@ -10,7 +10,7 @@ pub fn entropy(buf: &mut [u8]) -> io::Result<()> {
 }
 
 /// Only Linux is asked for room without writing to it.
-pub fn allocate(_file: &File, _len: u64) -> io::Result<()> {
+pub fn allocate(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -70,6 +70,16 @@ pub fn device(metadata: &Metadata) -> u64 {
     metadata.dev()
 }
 
+/// Whether a file takes less room than its length.
+pub fn is_sparse(metadata: &Metadata) -> bool {
+    metadata.blocks().saturating_mul(512) < metadata.len()
+}
+
+/// Free inodes on the file system that holds the path, if it has a fixed number.
+pub fn free_inodes(path: &Path) -> Option<u64> {
+    rustix::fs::statvfs(path).ok().filter(|found| found.f_files > 0).map(|found| found.f_favail)
+}
+
 /// Whether an open file is a regular one, and no pipe, terminal or directory.
 pub fn is_regular(_: &File, metadata: &Metadata) -> bool {
     metadata.is_file()

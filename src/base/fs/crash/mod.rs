@@ -489,10 +489,13 @@ impl Fs for Bare {
         disk.begin_whole()?;
         let ino = disk.lookup(path)?;
         Ok(match &disk.nodes[ino] {
-            Node::File(file) => {
-                Metadata { len: file.live().len() as u64, is_dir: false, modified_ns: 0 }
-            }
-            Node::Dir => Metadata { len: 0, is_dir: true, modified_ns: 0 },
+            Node::File(file) => Metadata {
+                len: file.live().len() as u64,
+                is_dir: false,
+                is_sparse: false,
+                modified_ns: 0,
+            },
+            Node::Dir => Metadata { len: 0, is_dir: true, is_sparse: false, modified_ns: 0 },
         })
     }
 

@@ -61,6 +61,16 @@ pub fn device(_: &Metadata) -> u64 {
     0
 }
 
+/// A file has holes only if its writer asks for that.
+pub fn is_sparse(_: &Metadata) -> bool {
+    false
+}
+
+/// NTFS has no fixed number of files.
+pub fn free_inodes(_: &Path) -> Option<u64> {
+    None
+}
+
 /// Whether an open file is a regular one. The metadata of a pipe claims so, too.
 pub fn is_regular(file: &File, metadata: &Metadata) -> bool {
     metadata.is_file() && winapi_util::file::typ(file).is_ok_and(|kind| kind.is_disk())
