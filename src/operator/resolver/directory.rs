@@ -102,6 +102,8 @@ impl Directory {
         let path = PathBuf::from(&options.dir);
         env.fs().create_dir_all(&path).map_err(disk("mkdir", &path))?;
         let path = env.absolute(&options.dir).unwrap_or(path);
+        // The names of new folders must last as the files in them do. Folders further up may not be readable.
+        path.ancestors().skip(1).for_each(|parent| _ = env.fs().sync_dir(parent));
         let index = Mutex::new(Rank::AccountRegistry, Index::default());
         let directory = Self { path, options: options.clone(), index };
         directory.reload(env)?;
@@ -265,6 +267,9 @@ impl Directory {
             index.items.remove(name);
             index.deleted.insert(name.to_owned());
         }
+        drop(index);
+        // Also if the file is gone: an earlier request may have failed here.
+        env.fs().sync_dir(&self.path).map_err(disk("sync", &self.path))?;
         Ok(existed)
     }
 
@@ -322,4 +327,34 @@ fn after(env: &Env, ttl: Duration) -> i64 {
 
 fn read_jwt(env: &Env, file: &Path) -> std::io::Result<String> {
     env.fs().read(file).map(claims::in_file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::fs::{CrashFs, Fs};
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_deleted_account_stays_deleted_after_a_power_cut() {
+        const ACCOUNT: &str = "AAAACAQDAQCQMBYIBEFAWDANBYHRAEISCMKBKFQXDAMRUGY4DUPB776S";
+        for hard_delete in [false, true] {
+            let disk = Arc::new(CrashFs::default());
+            let env = Env::simulated_on(1, disk.clone());
+            let options = DirResolver {
+                dir: "/jwt".into(),
+                full: true,
+                allow_delete: true,
+                hard_delete,
+                ..DirResolver::default()
+            };
+            let directory = Directory::open(&env, &options).unwrap();
+            directory.save(&env, ACCOUNT, "claims").unwrap();
+            let file = directory.file(ACCOUNT).unwrap();
+            let survives = |seed| disk.crash(seed).metadata(&file).is_ok();
+            assert!((0..32).all(survives));
+            directory.delete(&env, ACCOUNT).unwrap();
+            assert!(!(0..32).any(survives));
+        }
+    }
 }
