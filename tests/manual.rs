@@ -214,7 +214,12 @@ fn run_with(client: Client, page: &str, programs: &[(&str, &Path)]) {
     let mut command = Command::new("bash");
     command.args(["-euxo", "pipefail", "-c", &script]).current_dir(dir).process_group(0);
     command.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
-    command.env("PYTHONPATH", nats_py).env("TMPDIR", dir).env("no_proxy", "127.0.0.1");
+    command
+        .env("PYTHONPATH", nats_py)
+        .env("TMPDIR", dir)
+        .env("XDG_STATE_HOME", dir)
+        .env_remove("STATE_DIRECTORY")
+        .env("no_proxy", "127.0.0.1");
     command.stdin(Stdio::null()).stderr(File::create(dir.join("log")).unwrap());
     let mut shell = Shell { process: command.spawn().unwrap(), log: dir.join("log") };
 

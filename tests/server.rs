@@ -8,6 +8,7 @@
 
 mod configuration;
 mod console;
+mod default_store;
 mod extensions;
 mod grants;
 mod guards;

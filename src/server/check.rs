@@ -142,7 +142,7 @@ fn foresee_files(env: &Env, options: &Options) -> Result<(), StartError> {
         may_be_file(env, Path::new(&options.pid_file))
             .map_err(|source| StartError::PidFile { path: options.pid_file.clone(), source })?;
     }
-    let (store, _) = store_dir::locate(env, &options.store_dir);
+    let store = store_dir::locate(env, &options.store_dir);
     match options.jetstream.enabled && !may_be_folder(env, &store) {
         true => Err(JetStreamError::from(StoreDirError::NoDirectory).into()),
         false => Ok(()),

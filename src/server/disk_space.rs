@@ -75,7 +75,7 @@ impl Server {
             loop {
                 self.0.env.clock().sleep(START_EVERY).await;
                 let env = self.0.env.clone();
-                let (dir, _) = store_dir::locate(&env, &self.options().store_dir);
+                let dir = store_dir::locate(&env, &self.options().store_dir);
                 let free = self.0.tasks.blocking(move || env.fs().available(&dir)).await.flatten();
                 if free.is_some_and(|free| free < START_ROOM) {
                     continue;

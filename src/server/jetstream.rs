@@ -145,11 +145,9 @@ impl Server {
 
     async fn open_jetstream(&self, options: &Options) -> Result<(), JetStreamError> {
         let (ctx, log, env) = (&self.0.ctx, &self.0.log, &self.0.env);
-        let (dir, is_temporary) = store_dir::locate(env, &options.store_dir);
-        if is_temporary {
-            log.warn(format_args!(
-                "Temporary storage directory used, data could be lost on system reboot"
-            ));
+        let dir = store_dir::locate(env, &options.store_dir);
+        if options.store_dir.is_empty() {
+            store_dir::warn_of_default(env, log, &dir);
         }
         let lock = store_dir::claim(env, log, &dir).await?;
         let is_account = |name: &str| ctx.accounts.get(name).is_some();

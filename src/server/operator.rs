@@ -64,7 +64,7 @@ impl Server {
         else {
             return;
         };
-        let (dir, _) = store_dir::locate(env, &options.store_dir);
+        let dir = store_dir::locate(env, &options.store_dir);
         for folder in env.fs().read_dir(&dir).unwrap_or_default() {
             let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if PublicKey::parse_kind(name, Kind::Account).is_ok()

@@ -11,6 +11,8 @@ use thiserror::Error;
 
 /// JetStream's subdirectory of the configured `store_dir`.
 const JETSTREAM: &str = "jetstream";
+/// The default `store_dir`, in the folder for lasting state or for temporary files.
+const NATS: &str = "nats";
 /// A file that is written and removed to test for write access.
 const PROBE: &str = "_test_";
 /// How often, and at what interval, the lock is tried. A server that was just told to stop may
@@ -45,12 +47,40 @@ pub enum StoreDirError {
     ReadOnly,
 }
 
-/// Returns the JetStream directory for the configured `store_dir`, and whether it is a temporary
-/// one that may not survive a reboot.
-pub(super) fn locate(env: &Env, configured: &str) -> (PathBuf, bool) {
-    match configured {
-        "" => (host::temp_dir(env).join("nats").join(JETSTREAM), true),
-        dir => (Path::new(dir).join(JETSTREAM), false),
+/// The JetStream directory for the configured `store_dir`.
+///
+/// Without one, a store stays where it is. A lasting one comes first, since anybody can create folders among the
+/// temporary ones. An empty `nats` there may be a mounted volume.
+pub(super) fn locate(env: &Env, configured: &str) -> PathBuf {
+    if !configured.is_empty() {
+        return Path::new(configured).join(JETSTREAM);
+    }
+    let exists = |path: &Path| env.fs().metadata(path).is_ok();
+    let lasting = host::state_dir(env, NATS).map(|dir| dir.join(JETSTREAM));
+    let is_chosen = |dir: &PathBuf| {
+        exists(dir) || !exists(&host::temp_dir(env).join(NATS)) && host::may_create(env, dir)
+    };
+    lasting.filter(is_chosen).unwrap_or_else(|| temporary(env))
+}
+
+/// The default of upstream's server, which may not survive a reboot.
+fn temporary(env: &Env) -> PathBuf {
+    host::temp_dir(env).join(NATS).join(JETSTREAM)
+}
+
+/// Warns if the default `dir` is the temporary one, or hides a store there.
+pub(super) fn warn_of_default(env: &Env, log: &Logger, dir: &Path) {
+    let temporary = temporary(env);
+    if dir == temporary {
+        log.warn(format_args!(
+            "Temporary storage directory used, data could be lost on system reboot"
+        ));
+    } else if env.fs().metadata(&temporary).is_ok() {
+        log.warn(format_args!(
+            "The store in {} is not used, since {} exists; set store_dir to choose one",
+            temporary.display(),
+            dir.display()
+        ));
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) use system::{
 };
 
 use super::Env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The kind of an entry in the [`EventLog`].
@@ -62,6 +62,28 @@ pub(crate) fn temp_dir(env: &Env) -> PathBuf {
         return std::env::temp_dir();
     }
     env.var("TMPDIR").filter(|dir| !dir.is_empty()).unwrap_or_else(|| "/tmp".to_owned()).into()
+}
+
+/// The folder for the lasting state of the program `name`, if its user has one: by systemd.exec(5), or by the
+/// XDG Base Directory Specification.
+pub(crate) fn state_dir(env: &Env, name: &str) -> Option<PathBuf> {
+    // The specification has relative paths ignored.
+    let absolute = |text: &str| Some(PathBuf::from(text)).filter(|path| path.is_absolute());
+    let var = |name| absolute(&env.var(name)?);
+    if is_windows(env) {
+        return Some(var("LOCALAPPDATA")?.join(name));
+    }
+    // Users of containers and services often have the root, or a home that does not exist.
+    let is_home = |home: &PathBuf| home.parent().is_some() && env.fs().metadata(home).is_ok();
+    let in_home = || Some(var("HOME").filter(is_home)?.join(".local/state"));
+    let of_unit = env.var("STATE_DIRECTORY").and_then(|all| absolute(all.split(':').next()?));
+    of_unit.or_else(|| Some(var("XDG_STATE_HOME").or_else(in_home)?.join(name)))
+}
+
+/// Whether this process may create the folder `path`, with those above it that are missing.
+pub(crate) fn may_create(env: &Env, path: &Path) -> bool {
+    let present = path.ancestors().find(|above| env.fs().metadata(above).is_ok());
+    env.is_simulated() || present.is_some_and(family::is_writable)
 }
 
 /// The user's home folder, or else the variables that would name it.

@@ -70,6 +70,11 @@ pub fn device(metadata: &Metadata) -> u64 {
     metadata.dev()
 }
 
+/// Whether this process may create names in a folder. That is false on a volume that is mounted read-only.
+pub fn is_writable(folder: &Path) -> bool {
+    rustix::fs::access(folder, rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK).is_ok()
+}
+
 /// Whether a file takes less room than its length.
 pub fn is_sparse(metadata: &Metadata) -> bool {
     metadata.blocks().saturating_mul(512) < metadata.len()

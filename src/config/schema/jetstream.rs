@@ -7,7 +7,7 @@ keys! {
         Enabled("enabled", "enable"): Bool, default "`true`", reloads Yes;
         /// the data goes into its subdirectory `jetstream`
         StoreDir("store_dir", "store", "storedir"):
-            Path, default "`nats` in `$TMPDIR` or `/tmp`", reloads No;
+            Path, default "[`~/.local/state/nats`](store.md#where-the-store-is)", reloads No;
         /// all streams in memory together. A reload can raise a configured value
         MaxMemoryStore("max_memory_store", "max_mem_store", "max_mem"):
             Size, default "[3/4 of the memory](sizing.md#defaults-in-a-container)",

@@ -131,7 +131,7 @@ keys! {
         /// the same as `store_dir` in `jetstream`; set only one. It may change while JetStream is
         /// off
         StoreDir("store_dir", "storedir"):
-            Path, default "`nats` in `$TMPDIR` or `/tmp`", reloads No;
+            Path, default "[`~/.local/state/nats`](store.md#where-the-store-is)", reloads No;
         /// by account without JetStream, the domain that gets its JetStream requests
         DefaultJsDomain("default_js_domain"): Map, reloads No;
         /// formats that older servers or clients may not understand

@@ -205,7 +205,7 @@ fn releases(varz: &Varz, release: Release, findings: &mut Findings) {
 fn same_settings(env: &Env, varz: &Varz, options: &Options, findings: &mut Findings) {
     const ADVICE: &str = "Run the check in the server's folder, with the flags of its start.";
     let (loaded, given) = (&varz.config_digest, &options.config_digest);
-    let (store, _) = store_dir::locate(env, &options.store_dir);
+    let store = store_dir::locate(env, &options.store_dir);
     if varz.jetstream.config.is_some() != options.jetstream.enabled {
         findings.stop("only one of the server and these flags has JetStream", ADVICE);
     } else if !loaded.is_empty() && given.is_empty() {

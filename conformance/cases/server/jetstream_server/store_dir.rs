@@ -75,6 +75,8 @@ async fn temporary_if_none_is_named(cx: Cx) {
     fs::create_dir(&temporary).unwrap();
     let launch =
         cx.launch().config("jetstream: enabled").env("TMPDIR", temporary.to_str().unwrap());
+    // Our server prefers a lasting folder.
+    let launch = launch.env("HOME", "").env("XDG_STATE_HOME", "").env("STATE_DIRECTORY", "");
     let server = launch.start().await;
     server.log_line("Temporary storage directory used, data could be lost on system reboot").await;
     let config = server.json("/jsz").await["config"].take();

@@ -61,6 +61,11 @@ pub fn device(_: &Metadata) -> u64 {
     0
 }
 
+/// Only an attempt tells what a folder's access list allows. Users may write to their own folders.
+pub fn is_writable(_: &Path) -> bool {
+    true
+}
+
 /// A file has holes only if its writer asks for that.
 pub fn is_sparse(_: &Metadata) -> bool {
     false
