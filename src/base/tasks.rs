@@ -261,7 +261,6 @@ impl Future for Counted {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         HAS_WOKEN.set(false);
-        HAS_WOKEN.set(false);
         long_step::watch(|| self.task.as_mut().poll(cx))
     }
 }
