@@ -107,9 +107,7 @@ impl Node {
                 );
         }
         let sync = match plan.sync_interval.map(|it| it.as_secs()) {
-            None => "sync_interval: always,".to_owned(),
-            // The default, with which a replica's log is synced long before its stream.
-            Some(1) => String::new(),
+            None => String::new(),
             Some(seconds) => format!("sync_interval: \"{seconds}s\","),
         };
         let (compact, domain) =

@@ -172,22 +172,12 @@ impl User {
         let recreates =
             family.shape == Shape::Log && sim.plan.changes.contains(&Change::RecreateConsumer);
         let mut due = sim.now() + sim.up_to(2 * sim.plan.change_pause);
-        // A power cut may take a single server's consumer that has not had its first sync (docs/durability.md).
-        let first_sync =
-            || sim.plan.sync_interval.map_or(Duration::ZERO, |it| sim.now() + it + SECOND);
-        let (mut synced, mut is_new, mut epoch) =
-            (first_sync(), false, family.ledger.borrow().epoch);
         while self.runs_before(Phase::Over) {
-            let was_cut = epoch != family.ledger.borrow().epoch;
-            if sim.plan.servers == 1 && is_new && was_cut {
-                self.create_consumer_again(stream).await;
-                synced = first_sync();
-            }
             if recreates && due < sim.now() && sim.phase.get() == Phase::Faults {
                 self.recreate_consumer(stream).await;
-                (due, synced) = (sim.now() + sim.up_to(2 * sim.plan.change_pause), first_sync());
+                due = sim.now() + sim.up_to(2 * sim.plan.change_pause);
             }
-            (is_new, epoch) = (sim.now() < synced, family.ledger.borrow().epoch);
+            let epoch = family.ledger.borrow().epoch;
             let (messages, mut ids) =
                 (self.client.fetch(&format!("{}.{CONSUMER}", stream.name)).await, Vec::new());
             for message in messages.iter().filter(|_| family.counts(epoch)) {
@@ -236,23 +226,6 @@ impl User {
             }
             Ok(_) | Err(Refusal::Unsent) => {}
             Err(_) => family.unanswered.set(Some(self.sim.now())),
-        }
-    }
-
-    /// Creates the consumer, unless it is still there.
-    async fn create_consumer_again(&mut self, stream: &Stream) {
-        let what = format!("CONSUMER.CREATE.{}.{CONSUMER}", stream.name);
-        let request = Family::consumer_request(&self.sim, stream);
-        while !self.family.is_lost.get() && self.runs_before(Phase::Over) {
-            match self.client.settle(&what, &request).await {
-                Ok(_) => {
-                    // Without it, an interest stream has dropped what came since the start.
-                    self.family.ledger.borrow_mut().forget();
-                    return self.sim.world.count("consumer lost to a power cut");
-                }
-                Err((CONSUMER_EXISTS, _)) => return,
-                Err(_) => self.sim.sleep(SECOND).await,
-            }
         }
     }
 

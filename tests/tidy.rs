@@ -162,7 +162,7 @@ fn plans_need_no_lock_clock_or_disk() {
 fn consumers_do_not_reach_for_the_shared_pool() {
     // `Consumer::spawn_blocking` falls back on it once the stream is gone.
     let words = ["tasks.spawn_blocking", "blocking_task("];
-    no_line_has(&["src/jetstream/consumer"], &words, |name| !name.ends_with("/keep.rs"));
+    no_line_has(&["src/jetstream/consumer"], &words, |name| !name.ends_with("/save.rs"));
 }
 
 #[test]

@@ -43,10 +43,14 @@ pub enum Rank {
     Cluster,
     /// A Raft node and its log.
     Group,
-    /// Held while the shared Raft log frees space.
+    /// The records of a stream's or consumer's files in the shared log.
+    Redo,
+    /// Held while the shared log frees space.
     WalReclaim,
     /// Held while it is synced.
     WalSync,
+    /// Held while it is written.
+    WalOutput,
     /// Its index and its end.
     Wal,
     /// An MQTT session.

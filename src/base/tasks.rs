@@ -132,13 +132,6 @@ pub(super) fn pause(duration: Duration) {
     });
 }
 
-/// Lets other threads run. A simulation has none, and would only give its time to other programs.
-pub fn yield_thread() {
-    if sim::current().is_none() {
-        std::thread::yield_now();
-    }
-}
-
 /// Half of the machine's cores, at least one. Limits long computations, so that the network keeps
 /// the others.
 pub fn half_the_cores(env: &Env) -> usize {

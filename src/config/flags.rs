@@ -10,6 +10,7 @@ use super::parse::{ConfigErrors, load_over};
 use super::read::Warning;
 use super::{signal, tls, url};
 use crate::base::Env;
+use crate::base::duration::GoDuration;
 use crate::tls::{TlsOptions, curve_names, suite_names};
 
 /// What to do according to the command line.
@@ -148,11 +149,12 @@ enum Flag {
     MaxTracedMsgLen,
     JetStream,
     StoreDir,
+    SyncInterval,
     ConsoleLogin,
 }
 
 /// All flag names, in the order of `kind`.
-const FLAGS: [(&[&str], Flag, Kind); 45] = [
+const FLAGS: [(&[&str], Flag, Kind); 46] = [
     (&["h", "help"], Flag::Help, Kind::Bool),
     (&["help_tls"], Flag::HelpTls, Kind::Bool),
     (&["v", "version"], Flag::Version, Kind::Bool),
@@ -197,6 +199,7 @@ const FLAGS: [(&[&str], Flag, Kind); 45] = [
     (&["max_traced_msg_len"], Flag::MaxTracedMsgLen, Kind::Int),
     (&["js", "jetstream"], Flag::JetStream, Kind::Bool),
     (&["sd", "store_dir"], Flag::StoreDir, Kind::Text),
+    (&["sync_interval"], Flag::SyncInterval, Kind::Text),
     (&["console_login"], Flag::ConsoleLogin, Kind::Bool),
 ];
 
@@ -363,6 +366,9 @@ impl Flags {
         if self.last(Flag::Cluster).is_some() {
             override_cluster(options)?;
         }
+        if let Some(Given::Text(text)) = self.last(Flag::SyncInterval) {
+            override_sync_interval(text, options)?;
+        }
         if let Some(Given::Bool(on)) = self.last(Flag::DebugTrace) {
             (options.debug, options.trace) = (*on, *on);
         }
@@ -525,6 +531,18 @@ fn set_text(flag: Flag, text: &str, options: &mut Options) {
         _ => return,
     };
     text.clone_into(slot);
+}
+
+fn override_sync_interval(text: &str, options: &mut Options) -> Result<(), String> {
+    options.jetstream.sync_always = text.eq_ignore_ascii_case("always");
+    if !options.jetstream.sync_always {
+        let problem = |_| {
+            format!("-sync_interval takes \"always\" or a duration such as 2m, not {}", quote(text))
+        };
+        options.jetstream.sync_interval =
+            GoDuration::parse_with_days(text).map_err(problem)?.to_std();
+    }
+    Ok(())
 }
 
 /// Parses the routes of `--routes`. Like upstream, ignores invalid URLs.

@@ -86,9 +86,7 @@ pub struct JetStreamOptions {
     pub stream_max_buffered_size: i64,
     /// Interval between syncs.
     pub sync_interval: Duration,
-    /// Whether the configuration names that time.
-    pub has_sync_interval: bool,
-    /// Sync before every acknowledgement (`sync_interval: always`).
+    /// Sync before every acknowledgement, unless `sync_interval` names a time.
     pub sync_always: bool,
     /// The layout of Raft logs.
     pub raft_log: RaftLog,
@@ -156,10 +154,9 @@ impl JetStreamOptions {
         configured.filter(|bytes| *bytes > 0).unwrap_or(128 << 20)
     }
 
-    /// Time from a write to its sync, for files that acknowledgements rest on: Raft logs, and streams
-    /// and consumers without one.
+    /// The longest time from a write to its sync, if nobody waits for that.
     pub fn ack_sync_delay(&self) -> Duration {
-        if self.has_sync_interval { self.sync_interval } else { Duration::from_secs(1) }
+        if self.sync_always { Duration::from_secs(1) } else { self.sync_interval }
     }
 }
 
@@ -188,8 +185,7 @@ impl Default for JetStreamOptions {
             stream_max_buffered_msgs: 0,
             stream_max_buffered_size: 0,
             sync_interval: Duration::from_secs(2 * 60),
-            has_sync_interval: false,
-            sync_always: false,
+            sync_always: true,
             raft_log: RaftLog::default(),
             failover_timeout: Duration::from_millis(1250),
             balance_leaders: None,
@@ -281,7 +277,7 @@ fn field<'a>(
             }
             _ => {
                 js.sync_interval = cx.duration(entry.name, entry).to_std();
-                js.has_sync_interval = true;
+                js.sync_always = false;
             }
         },
         Some(Key::MaxMemoryStore) => {

@@ -28,7 +28,7 @@
 //! | memory streams fit the container | `common::footprint`, `meta::memory` |
 //! | answers wait for a slow route or gateway | `AccountContext::await_links`, `api::pacer` |
 //! | a full disk refuses messages and nothing else | `base::fs::space` keeps a reserve, `server::disk_space` watches it, `meta::full_disks` tells the other servers |
-//! | a write error stops one stream | `stream::write_error` |
+//! | a write error stops one stream, for a while | `stream::write_error`, `assets::reopen` |
 //! | a purge or deletion is no write error | `store::file::store::folder` for work without the stream's lock, `JsAccount::uses_folder` for restores |
 
 // A simulation repeats a run only if no hash order decides what happens first.
@@ -47,10 +47,12 @@ pub use common::{context, deadlines, errors, events, latencies, metadata, reserv
 pub use context::{Context, Identity};
 pub use stream::JsAccount;
 
+use crate::base::fs::is_no_room;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
 use crate::broker::Account;
 use crate::config::accounts::AccountJetStream;
+use crate::config::jetstream::RaftLog;
 use crate::raft::log::LogError;
 use crate::store::file::files::FileError;
 use crate::store::file::{layout, spelling};
@@ -217,6 +219,38 @@ impl JetStream {
         }
     }
 
+    /// Opens the log of a server without a cluster. Call this before enabling accounts. Blocks.
+    ///
+    /// # Errors
+    /// If the log of the last process cannot be read, or its writes cannot be repeated.
+    pub fn run_alone(&self) -> Result<(), LogError> {
+        let (ctx, options) = (&self.ctx, self.ctx.options.load());
+        let opened = match ctx.with_layout(|layout| layout.restore_folders()) {
+            Ok(_) if options.raft_log == RaftLog::PerGroup => return Ok(()),
+            Ok(_) => ctx.with_layout(|layout| layout.open_alone(options.sync_always)),
+            // A cluster has to learn of that loss, so no new log may take the place.
+            Err(error @ LogError::NoSharedLog(_)) => Err(error),
+            Err(error) => return Err(error),
+        };
+        match opened {
+            Ok(wal) => ctx.use_log(&wal),
+            Err(error) if error.io().is_none_or(is_no_room) => ctx.hub.log.warn(format_args!(
+                "JetStream runs without its log until a restart, so each write takes a sync of its own: {error}"
+            )),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Tends the log of a server without a cluster, and opens streams again after write errors. Never returns.
+    pub async fn run_upkeep(&self) {
+        let assets = self.cluster().map(|cluster| cluster.assets.clone());
+        if assets.is_none() {
+            self.ctx.tasks.spawn_abortable(self.ctx.clone().tend_log(|| ()));
+        }
+        assets::reopen::run(self.accounts.clone(), assets).await;
+    }
+
     /// Joins a cluster. Call this before enabling accounts. Blocks.
     ///
     /// # Errors
@@ -240,9 +274,16 @@ impl JetStream {
         let disabled = std::mem::take(&mut *self.disabled.lock());
         drop(disabled);
         self.accounts.stop_all();
-        cluster
-            .as_ref()
-            .and_then(|it| it.meta.node.shared_logs())
-            .inspect(|shared| shared.export());
+        self.ctx.log.close();
+        if let Some(cluster) = cluster {
+            cluster.meta.node.shared_logs().inspect(|shared| shared.export());
+        } else if let Some(wal) = self.ctx.log.wal()
+            && let Err(e) = self.ctx.with_layout(|layout| layout.close_alone(wal))
+        {
+            self.ctx.hub.log.warn(format_args!(
+                "JetStream's log was not closed: {e}. Before upstream's server starts on this store, run \
+                 `nats-server store export`"
+            ));
+        }
     }
 }

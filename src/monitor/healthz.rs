@@ -167,6 +167,10 @@ fn find(monitor: &Monitor, query: &Query, depth: Depth) -> Option<Finding> {
         let text = "JetStream's disk is stalled: no write has ended for two seconds".to_owned();
         return Some(Finding::unavailable(vec![Problem::new("JETSTREAM", text)]));
     }
+    if let Some(error) = jetstream.context().log.failure() {
+        let text = format!("JetStream cannot write its log: {error}");
+        return Some(Finding::unavailable(vec![Problem::new("JETSTREAM", text)]));
+    }
     let asked = Asked {
         account: query.text("account"),
         stream: query.text("stream"),
@@ -271,8 +275,9 @@ fn stream_problem(account: Option<&JsAccount>, name: &str) -> Option<String> {
         let failed = failed.map(|name| format!("consumer '{name}' has failed, see the log"));
         return stream.write_error().map(|error| format!("write error: {error}")).or(failed);
     }
-    let is_offline = account
-        .is_some_and(|account| account.offline().iter().any(|stream| stream.config.name == name));
+    let is_offline = account.is_some_and(|account| {
+        account.offline().iter().any(|stream| stream.config.name == name && !stream.is_failed)
+    });
     (!is_offline).then(|| "could not be recovered".to_owned())
 }
 

@@ -56,6 +56,8 @@ pub(super) struct Varz {
     tls_cert_not_after: Option<Seconds>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     token_issuers: Vec<TokenIssuer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slow_sync_time: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -301,6 +303,9 @@ pub(super) fn varz(monitor: &Monitor) -> Varz {
         token_issuers: (ctx.issuers.all().iter())
             .map(|issuer| TokenIssuer::of(issuer, ctx.hub.env.clock().now()))
             .collect(),
+        slow_sync_time: (monitor.jetstream()).and_then(|it| {
+            it.context().latencies.slow_sync.get().map(|time| super::blocks::nanos(*time))
+        }),
         tls_cert_not_after: settings
             .tls
             .as_ref()

@@ -150,7 +150,13 @@ impl Server {
             leafs.watcher.get_or_init(|| handle());
         }
         if !shares_jetstream(options) {
-            return Ok(());
+            let jetstream = jetstream.clone();
+            return Ok(self
+                .0
+                .tasks
+                .blocking(move || jetstream.run_alone())
+                .await
+                .unwrap_or(Ok(()))?);
         }
         self.0.log.info(format_args!("Starting JetStream cluster"));
         self.0.log.info(format_args!("Creating JetStream metadata controller"));

@@ -1,4 +1,4 @@
-//! Watches the room on the store's volume, and starts JetStream again after the lack of it.
+//! Watches the room on the store's volume, and starts JetStream again after an error of the disk.
 
 use super::Server;
 use super::room::three_quarters;
@@ -66,6 +66,12 @@ impl Server {
     /// Starts JetStream, which has found no room even in the reserve, as soon as it can.
     pub(super) fn start_jetstream_with_room(&self) {
         self.0.log.warn(format_args!("JetStream starts once its disk has room"));
+        self.0.listeners.spawn_abortable(self.clone().await_room());
+    }
+
+    /// Starts JetStream, which another error of the disk has stopped, as soon as it can.
+    pub(super) fn start_jetstream_when_writable(&self) {
+        self.0.log.warn(format_args!("JetStream starts once its disk takes writes"));
         self.0.listeners.spawn_abortable(self.clone().await_room());
     }
 

@@ -4,7 +4,7 @@ mod windows;
 
 use super::tests::{connect, read_to, start};
 use super::*;
-use crate::base::fs::{CrashFs, File, Fs, MemFs, Metadata, OpenMode, SCRATCH};
+use crate::base::fs::{CrashFs, Fault, File, Fs, MemFs, Metadata, OpenMode, SCRATCH};
 use crate::base::net::Stream;
 use crate::logging::Target;
 use serde_json::{Value, json};
@@ -117,22 +117,76 @@ async fn a_power_cut_takes_about_a_second_of_each_consumer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_creation_and_the_deletion_of_a_consumer_are_synced_within_a_second() {
+async fn what_was_answered_outlasts_a_power_cut_at_that_moment() {
+    let fs = CrashFs::default();
+    let node = Node::single(fs.clone()).await;
+    let expect = async |pointer: &str, value: Value| {
+        for disk in Vec::from_iter((0..8).map(|seed| fs.crash(seed))) {
+            let after = Node::single(disk).await;
+            let info = after.info("S", "C").await;
+            assert_eq!(info.pointer(pointer), Some(&value), "{info}");
+            after.server.shutdown().await;
+        }
+    };
+    assert!(node.stream("S", json!({})).await && node.consumer("S", "C", json!({})).await);
+    expect("/name", "C".into()).await;
+    node.publish("S").await;
+    expect("/num_pending", 1.into()).await;
+    let (ack, _) = node.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "1").await.unwrap();
+    expect("/num_ack_pending", 1.into()).await;
+    node.client.write_all(format!("PUB {ack} r 0\r\n\r\n").as_bytes()).await.unwrap();
+    read_to(&node.client, " 0\r\n\r\n").await;
+    expect("/ack_floor/stream_seq", 1.into()).await;
+    node.api("CONSUMER.DELETE.S.C", &Value::Null).await;
+    expect("/error/err_code", 10014.into()).await;
+    node.server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_error_of_the_disk_is_final_or_takes_an_acknowledged_message() {
+    for operation in 1..=8 {
+        let fs = CrashFs::default();
+        let node = Node::single(fs.clone()).await;
+        assert!(node.stream("S", json!({})).await);
+        node.publish("S").await;
+        fs.fail_at(operation, Fault::Io);
+        let mut acked = 0;
+        for _ in 0..3 {
+            acked = node.request("S", "{}").await.and_then(|it| it.1["seq"].as_u64()).unwrap_or(0);
+            node.pass(10_000).await;
+        }
+        let after = Node::single(fs.crash(operation)).await;
+        let state = &after.api("STREAM.INFO.S", &Value::Null).await["state"];
+        assert!(acked >= 2 && state["messages"] == acked, "{operation}: {acked}, {state}");
+        after.server.shutdown().await;
+        node.server.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_is_not_repeated_on_files_that_upstream_has_used_since() {
     let fs = CrashFs::default();
     let node = Node::single(fs.clone()).await;
     assert!(node.stream("S", json!({})).await && node.consumer("S", "C", json!({})).await);
-    for exists in [true, false] {
-        node.pass(1_100).await;
-        for seed in 0..8 {
-            let disk = fs.crash(seed);
-            assert_eq!(disk.metadata(&Path::new(STREAMS).join("S/obs/C")).is_ok(), exists);
-            let after = Node::single(disk).await;
-            assert_eq!(after.info("S", "C").await["name"] == "C", exists);
-            after.server.shutdown().await;
-        }
-        node.api("CONSUMER.DELETE.S.C", &Value::Null).await;
-    }
+    let killed = fs.kill();
+    // Upstream's server starts, and a client deletes the consumer.
+    killed.remove_dir_all(&Path::new("/d/jetstream").join(SCRATCH)).unwrap();
+    killed.remove_dir_all(&Path::new(STREAMS).join("S/obs/C")).unwrap();
+    let after = Node::single(killed).await;
+    assert_eq!(after.info("S", "C").await["error"]["err_code"], 10014);
+    after.server.shutdown().await;
     node.server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_adopts_the_streams_of_a_single_server_that_lost_its_power() {
+    let fs = CrashFs::default();
+    let node = Node::single(fs.clone()).await;
+    assert!(node.stream("S", json!({})).await);
+    node.publish("S").await;
+    let nodes = cluster([Arc::new(fs.crash(1)), Arc::new(CrashFs::default())], "shared").await;
+    nodes[0].pass(60_000).await;
+    assert_eq!(nodes[1].api("STREAM.INFO.S", &Value::Null).await["state"]["messages"], 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,9 +4,10 @@ use super::Server;
 use super::clustering::{can_extend, shares_jetstream};
 use super::room::{budget_memory, cache_room, promisable_memory, reclaim_while_tight, with_room};
 use super::store_dir::{self, StoreDirError};
+use super::sync_time;
 use crate::base::Env;
 use crate::base::container::go_memory_limit;
-use crate::base::fs::{FilePool, is_no_room};
+use crate::base::fs::{FilePool, SCRATCH, is_no_room};
 use crate::base::limits::{CACHE_IDLE, OPEN_FILE_IDLE};
 use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
 use crate::base::tasks::TaskScope;
@@ -62,7 +63,7 @@ pub enum JetStreamError {
     /// Clustering needs a system account.
     #[error("Can't start JetStream: JetStream cluster requires a system account")]
     NoSystemAccount,
-    /// The meta group's Raft log is unusable.
+    /// The server's log, or the meta group's, is unusable.
     #[error("Can't start JetStream: {0}")]
     Cluster(#[from] LogError),
     /// JetStream is configured for the system account.
@@ -74,6 +75,12 @@ impl JetStreamError {
     /// Whether a later start may succeed once the disk has room.
     pub(super) fn is_no_room(&self) -> bool {
         matches!(self, Self::Cluster(error) if error.io().is_some_and(is_no_room))
+    }
+
+    /// Whether it is an error of the disk, which may end.
+    fn is_of_disk(&self) -> bool {
+        matches!(self, Self::StoreDir(_))
+            || matches!(self, Self::Cluster(error) if error.io().is_some())
     }
 }
 
@@ -183,6 +190,9 @@ impl Server {
             context.max_payload.store(max_payload, Ordering::Relaxed);
         }
         budget_memory(&context, &options.jetstream);
+        if options.jetstream.sync_always {
+            self.time_sync(&context).await;
+        }
         let jetstream = Arc::new(JetStream::new(context.clone()));
         self.join_cluster(&jetstream, options).await?;
         if let Some(refusal) = self.adjust_accounts(&jetstream, options).await {
@@ -192,6 +202,8 @@ impl Server {
         // Mirrors and sources contact their origins once timers run, so enable all accounts first.
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
+        let upkeep = jetstream.clone();
+        tasks.spawn_abortable(async move { upkeep.run_upkeep().await });
         tasks.spawn_abortable(self.clone().release_idle_cache());
         tasks.spawn_abortable(self.clone().watch_space(context.clone()));
         tasks.spawn_abortable(reclaim_while_tight(jetstream.clone()));
@@ -214,14 +226,28 @@ impl Server {
                 biased;
                 ending = context.broken() => {
                     server.stop_jetstream().await;
-                    if ending == Ending::UntilRoom {
-                        server.start_jetstream_with_room();
+                    match ending {
+                        Ending::UntilRoom => server.start_jetstream_with_room(),
+                        Ending::UntilWritable => server.start_jetstream_when_writable(),
+                        Ending::Lasting => {}
                     }
                 }
                 () = tasks.cancelled() => {}
             }
         });
         Ok(())
+    }
+
+    /// Tells the operator what a slow disk costs. The log reports a disk that fails.
+    async fn time_sync(&self, context: &Context) {
+        let (env, scratch) = (context.hub.env.clone(), context.dir.join(SCRATCH));
+        let measured = self.0.tasks.blocking(move || sync_time::measure(&env, &scratch)).await;
+        if let Some(time) = measured.and_then(Result::ok).filter(|time| *time >= sync_time::SLOW) {
+            let price = sync_time::price(*context.latencies.slow_sync.get_or_init(|| time));
+            self.0
+                .log
+                .info(format_args!("A sync of JetStream's disk {price}. {}", sync_time::WAYS_OUT));
+        }
     }
 
     /// Lets the disk operations in `store` wait while descriptors or memory are short. `None` ends
@@ -364,7 +390,7 @@ impl Server {
         with.filter_map(|one| Some((one.name.clone(), one.jetstream.clone()?))).collect()
     }
 
-    /// Starts JetStream on a running server. Returns false if only room on the disk is lacking.
+    /// Starts JetStream on a running server. Returns false if the disk has kept it from that.
     pub(super) async fn restart_jetstream(&self, options: &Options) -> bool {
         self.0.log.info(format_args!("Restarting JetStream"));
         let started = match check(options) {
@@ -375,7 +401,7 @@ impl Server {
             Ok(()) => self.0.mqtt.jetstream_started(None),
             Err(e) => self.0.log.warn(format_args!("{e}")),
         }
-        !started.is_err_and(|e| e.is_no_room())
+        !started.is_err_and(|e| e.is_of_disk())
     }
 
     /// Applies reloaded options, starting or stopping JetStream as needed.

@@ -17,6 +17,7 @@
 //! jetstream.rs  switching JetStream on and off
 //! operator.rs   accounts of operator mode
 //! store_dir.rs  the JetStream store directory
+//! sync_time.rs  the time of a sync on its disk
 //! routes.rs     the route listener
 //! health.rs     `nats-server healthz`
 //! system.rs     the system account
@@ -50,6 +51,7 @@ mod signals;
 mod start;
 mod store_cli;
 mod store_dir;
+mod sync_time;
 mod system;
 #[cfg(test)]
 mod tests;

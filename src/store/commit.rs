@@ -50,9 +50,6 @@ impl CommitError {
 #[derive(Clone, Debug)]
 pub struct CommitPool(ThreadShare);
 
-/// Maximum number of times a thread yields before a sync, to let more requests join it.
-const GATHER_MAX: usize = 64;
-
 /// A store and its requests.
 struct Member {
     store: Arc<dyn Syncable>,
@@ -102,7 +99,7 @@ impl CommitPool {
 impl Member {
     /// Syncs the store; returns whether more was requested meanwhile.
     fn sync(&self) -> bool {
-        let target = self.gather();
+        let target = self.asked.lock().seq;
         // A request may come just after a failure.
         let mut has_failed = self.progress.borrow().failed.is_some();
         if !has_failed {
@@ -118,22 +115,6 @@ impl Member {
         let mut asked = self.asked.lock();
         asked.is_scheduled = !has_failed && asked.seq > target;
         asked.is_scheduled
-    }
-
-    /// Yields to writers that are about to request a sync, and returns the highest sequence
-    /// requested by then. A sync releases many writers at once; without yielding, the next sync
-    /// would cover little more than the first of them.
-    fn gather(&self) -> u64 {
-        let mut target = self.asked.lock().seq;
-        for _ in 0..GATHER_MAX {
-            crate::base::tasks::yield_thread();
-            let now = self.asked.lock().seq;
-            if now == target {
-                break;
-            }
-            target = now;
-        }
-        target
     }
 }
 

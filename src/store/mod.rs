@@ -9,7 +9,8 @@
 //! | `memory`, `file` | the stores; `file::store` is the running one, the rest also works without a server |
 //! | `consumer` | a consumer's state and its bytes |
 //! | `wal` | one write-ahead log that holds many |
-//! | `commit` | one sync for all waiting writers, on a few threads for all streams |
+//! | `redo` | makes writes to the files of streams and consumers durable through that log |
+//! | `commit` | syncs the files of all streams on a few threads |
 //! | `ids` | the message ids within the duplicate window |
 //! | `lookahead` | the next matches of a consumer that reads a few messages among many |
 //! | `scheduled` | the messages that schedules produce when they are due |
@@ -31,6 +32,7 @@ pub mod message;
 #[cfg(test)]
 mod model_tests;
 mod proposals;
+pub mod redo;
 pub mod s2_stream;
 pub mod scheduled;
 pub mod schedules;

@@ -8,6 +8,7 @@
 use super::file::record::SEQ_MAX;
 use super::ids::{Ids, KnownId};
 use super::limits::Limits;
+use super::redo::RedoLog;
 use super::schedules::Schedules;
 use super::sources::{SourceState, Sources};
 use super::stream_state::DeleteBlock;
@@ -18,6 +19,7 @@ use crate::wire::subject;
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// A time at which no message has expired.
 pub const NO_TIME: i64 = 0;
@@ -305,6 +307,11 @@ pub trait StreamStore: Send {
     fn skip_many(&mut self, seq: u64, count: u64, now_ns: i64) -> Result<(), StoreError>;
     /// Writes all buffered data.
     fn flush(&mut self) -> Result<(), StoreError>;
+    /// Has the shared log make its writes durable from now on, or no longer. Syncs what it has written so
+    /// far, as far as that takes. Does nothing if the store does not outlive a crash.
+    fn use_log(&mut self, _log: Option<&Arc<RedoLog>>) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// Takes the place of a flush if some, but fewer than `max` bytes are buffered, and returns
     /// whether it did. The caller has another copy, so they stay readable if their write fails.
     fn defer_flush(&mut self, _max: u64) -> bool {

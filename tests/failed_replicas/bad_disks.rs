@@ -10,7 +10,7 @@ use serde_json::json;
 fn a_server_that_cannot_learn_of_a_deletion_serves_the_stream_no_more() {
     with_cluster(async |cluster| {
         let at = leader(&cluster.create(1).await);
-        cluster.servers[at].0.host().disk().fail_at(1, Fault::Io);
+        cluster.servers[at].0.host().disk().fail_at(1, Fault::Freeze);
         // The first change meets the error.
         cluster.ask("$JS.API.STREAM.CREATE.T", json!({"name": "T", "num_replicas": 3})).await;
         cluster.ask("$JS.API.STREAM.DELETE.S", json!({})).await;
@@ -35,12 +35,12 @@ fn a_server_notices_that_its_disk_stalls_and_that_it_works_again() {
 }
 
 #[test]
-#[should_panic(expected = "it stays down")]
-fn known_issue_an_error_of_the_shared_log_lasts_until_a_restart() {
+fn an_error_of_the_shared_log_ends_by_itself() {
     with_cluster(async |cluster| {
         let at = (leader(&cluster.create(3).await) + 1) % 3;
         cluster.servers[at].0.host().disk().fail_at(1, Fault::Io);
         assert_eq!(cluster.publish().await, Some(1));
+        cluster.world.sleep(2 * SETTLE).await;
         assert!(cluster.unhealthy().await.is_empty(), "it stays down");
     });
 }

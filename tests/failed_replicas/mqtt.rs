@@ -112,7 +112,8 @@ fn a_message_that_meets_a_failed_disk_is_not_acknowledged() {
         cluster.world.sleep(SETTLE).await;
         host.disk().fail_at(1, Fault::Io);
         assert_eq!(cluster.answers(&device, RETAIN).await, b"");
-        assert_eq!(cluster.answers(&cluster.device(3, 0).await, RETAIN).await, b"");
+        cluster.world.sleep(SETTLE).await;
+        assert_eq!(cluster.answers(&cluster.device(3, 0).await, RETAIN).await, PUBACK);
     });
 }
 

@@ -50,8 +50,8 @@ fn with_sync_always_no_consumer_gets_a_message_before_it_is_durable() {
             cluster.ask("$JS.API.CONSUMER.CREATE.S.C", request).await;
             assert_eq!(cluster.publish().await, Some(1));
             if fails {
-                // The write succeeds, and its sync does not.
-                cluster.servers[at].0.host().disk().fail_at(2, Fault::Io);
+                // The block is written, and the log is not.
+                cluster.servers[at].0.host().disk().fail_at(2, Fault::Freeze);
             }
             let text = "CONNECT {}\r\nSUB r 1\r\nPUB S r 3\r\nnew\r\n\
                         PUB $JS.API.CONSUMER.MSG.NEXT.S.C r 1\r\n2\r\n";
@@ -64,7 +64,7 @@ fn with_sync_always_no_consumer_gets_a_message_before_it_is_durable() {
 }
 
 #[test]
-fn by_default_a_power_cut_on_all_servers_takes_only_the_last_second() {
+fn by_default_a_power_cut_on_all_servers_takes_no_message() {
     let restart = async |cluster: &mut Cluster, death| {
         cluster.servers.iter().for_each(|(process, _)| process.die(death));
         for at in 0..3 {
@@ -114,7 +114,7 @@ fn two_of_three_serve_after_a_power_cut_at_rest() {
 #[test]
 #[should_panic(expected = "two of three do not serve")]
 fn known_issue_a_log_of_its_own_is_in_doubt_after_any_power_cut() {
-    cut_power_at_rest_and_start_two("raft_log: per_group");
+    cut_power_at_rest_and_start_two("raft_log: per_group, sync_interval: '1s'");
 }
 
 #[test]

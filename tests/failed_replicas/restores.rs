@@ -81,7 +81,10 @@ fn restore_and_kill(entries: u64, death: Death, restarts_others: bool) {
             cluster.servers[at] = super::start(cluster.servers[at].0.host().start()).await;
         }
         cluster.world.sleep(SETTLE).await;
-        cluster.restart(founder).await;
+        cluster.servers[founder] = super::start(cluster.servers[founder].0.host().start()).await;
+        // It can take three elections (docs/known-issues.md).
+        cluster.world.sleep(3 * SETTLE).await;
+        assert!(cluster.unhealthy().await.is_empty());
         assert_eq!([0, 1, 2].map(|at| cluster.stream(at).state().messages), [1; 3]);
         assert_eq!(cluster.publish().await, Some(2));
     });

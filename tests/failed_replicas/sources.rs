@@ -99,12 +99,12 @@ fn a_source_copies_what_its_origin_stores_after_a_power_cut() {
             cluster.create_copy(json!({"name": "ALL", "sources": [{"name": "S"}]}), other).await;
             cluster.create_copy(json!({"name": "M", "mirror": {"name": "S"}}), other).await;
             cluster.publish_letters("ab").await;
-            // These servers sync every two minutes.
-            cluster.world.sleep(5 * SETTLE).await;
             cluster.publish_letters("stuvwxyz").await;
+            // Then the server's log has dropped its copy.
+            cluster.world.sleep(SETTLE).await;
             let process = cluster.servers[origin].0.clone();
             process.die(Death::PowerCut);
-            // A power cut may spare unsynced records. Only the two synced ones are to stay.
+            // The origin loses messages that were read, as one of upstream's can.
             let block = Path::new("/data/jetstream/$G/streams/S/msgs/1.blk");
             process.host().disk().truncate(block, 64).unwrap();
             cluster.servers[origin] = super::start(process.host().start()).await;

@@ -119,7 +119,9 @@ fn an_entry_from_a_tenants_leaf_node_makes_no_request_in_the_system_account() {
 
 #[test]
 fn a_stream_at_its_limit_does_not_write_its_subjects_again_for_each_block() {
-    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    // With a time, the log writes no zeros ahead of its records.
+    let jetstream = "jetstream { store_dir: '<store>', sync_interval: '1s' }";
+    let server = Server::start(&format!("{jetstream}{ACCOUNTS}"));
     let mut a = server.client("a");
     // Blocks have 32 KB, and the index would have about 100 KB.
     a.api_ok("STREAM.CREATE.S", &json!({"name": "S", "subjects": ["s.*"], "max_bytes": 120_000}));
@@ -140,7 +142,8 @@ fn a_stream_at_its_limit_does_not_write_its_subjects_again_for_each_block() {
     }
     assert!(blocks.join("16.blk").exists());
     let (stored, written) = (16 * 32_000, written() - before);
-    assert!(written < stored * 3 / 2, "{written}");
+    // Each message goes to the log and to its block.
+    assert!(written < stored * 5 / 2, "{written}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn total(servers: &[Server], name: &str, labels: &str) -> f64 {
 
 #[test]
 fn each_ack_sync_and_response_counts_once() {
-    for (option, syncs) in [("", 0.0), ("sync_interval: always", 3.0)] {
+    for (option, syncs) in [("sync_interval: '2m'", 0.0), ("", 3.0)] {
         let config = format!("jetstream {{ store_dir: \"<store>\"\n{option} }}{ACCOUNTS}");
         let server = Server::start(&config);
         let mut client = server.client("a");

@@ -26,6 +26,7 @@ impl Machine {
         let (env, boot) = (&self.env(), self.boot());
         work(&Layout {
             env,
+            store: Path::new("/"),
             dir: "/SYS".into(),
             boot,
             keys: &|owner| self.keys(owner),
@@ -139,7 +140,8 @@ fn a_fence_without_its_log_is_refused() {
 #[test]
 fn a_vote_that_damage_may_have_taken_stays_lost_after_an_export() {
     let machine = Machine::of_upstream("killed");
-    let wal = machine.with_layout(|layout| layout.open_shared(true)).unwrap();
+    // The file of such a log ends with its records.
+    let wal = machine.with_layout(|layout| layout.open_shared(false)).unwrap();
     let mut log = SharedLog::open(&wal, "_meta_", StorageType::File).unwrap().log;
     let segment = machine.fs.read_dir(Path::new("/SYS/_wal_")).unwrap().remove(0);
     let end = machine.fs.metadata(&segment).unwrap().len;

@@ -76,41 +76,34 @@ fn of_a_consumer() {
     crate::exercises!("gap_areas", "1.6");
     crate::exercises!("field_statements", "F16");
     for cipher in CIPHERS {
-        for durable in [true, false] {
-            let member = Member { keys: cipher.and_then(|c| ring("k", "", c)), durable };
-            let script = |fs: &CrashFs, written: &mut Written| -> Result<(), Stopped> {
-                written.descriptions.push("0".into());
-                let mut store = member.open(fs, "0")?;
-                written.done = 1;
-                for text in ["1", "2, which is longer", "3"] {
-                    written.descriptions.push(text.into());
-                    store.update_config(&Member::info(text).config)?;
-                    written.done = written.descriptions.len();
-                }
-                Ok(())
-            };
-            let check = |fs: &CrashFs, written: &Written, end: End, what: &str| {
-                let dir = Path::new(STREAM).join("obs/C");
-                let found = fs.metadata(&dir.join("meta.inf")).ok().map(|_| {
-                    let meta = files::meta(fs, &dir, "S.C", "S/C", member.keys.as_deref());
-                    let meta = meta.unwrap_or_else(|e| panic!("{what}: {e}"));
-                    let info = FileConsumerInfo::decode(&meta.content);
-                    info.unwrap_or_else(|e| panic!("{what}: {e}")).config.description
-                });
-                // What its owner does not want to wait for may be lost with the power, whole.
-                let is_whole =
-                    found.as_ref().is_none_or(|found| written.descriptions.contains(found));
-                let is_certain = durable || end == End::Killed;
-                let is_known =
-                    if is_certain { written.is_known(found.as_deref()) } else { is_whole };
-                assert!(is_known, "{what}: {found:?} of {:?}", written.descriptions);
-                let store = member.open(fs, "0").unwrap_or_else(|e| panic!("{what}: {e}"));
-                drop(store);
-                let now = member.description(fs);
-                assert_eq!(now, found.unwrap_or("0".into()), "{what}");
-            };
-            let open = |fs: &CrashFs| _ = member.open(fs, "0");
-            at_every_operation(&super::consumers::disk(), script, open, check);
-        }
+        let member = Member { keys: cipher.and_then(|c| ring("k", "", c)) };
+        let script = |fs: &CrashFs, written: &mut Written| -> Result<(), Stopped> {
+            written.descriptions.push("0".into());
+            let mut store = member.open(fs, "0")?;
+            written.done = 1;
+            for text in ["1", "2, which is longer", "3"] {
+                written.descriptions.push(text.into());
+                store.update_config(&Member::info(text).config)?;
+                written.done = written.descriptions.len();
+            }
+            Ok(())
+        };
+        let check = |fs: &CrashFs, written: &Written, _: End, what: &str| {
+            let dir = Path::new(STREAM).join("obs/C");
+            let found = fs.metadata(&dir.join("meta.inf")).ok().map(|_| {
+                let meta = files::meta(fs, &dir, "S.C", "S/C", member.keys.as_deref());
+                let meta = meta.unwrap_or_else(|e| panic!("{what}: {e}"));
+                let info = FileConsumerInfo::decode(&meta.content);
+                info.unwrap_or_else(|e| panic!("{what}: {e}")).config.description
+            });
+            let is_known = written.is_known(found.as_deref());
+            assert!(is_known, "{what}: {found:?} of {:?}", written.descriptions);
+            let store = member.open(fs, "0").unwrap_or_else(|e| panic!("{what}: {e}"));
+            drop(store);
+            let now = member.description(fs);
+            assert_eq!(now, found.unwrap_or("0".into()), "{what}");
+        };
+        let open = |fs: &CrashFs| _ = member.open(fs, "0");
+        at_every_operation(&super::consumers::disk(), script, open, check);
     }
 }

@@ -35,7 +35,6 @@ pub(super) fn disk() -> CrashFs {
 /// How the consumer `C` is kept.
 pub(super) struct Member {
     pub(super) keys: Option<Arc<KeyRing>>,
-    pub(super) durable: bool,
 }
 
 impl Member {
@@ -57,7 +56,7 @@ impl Member {
             stream_dir: Path::new(STREAM),
             keys: self.keys.as_deref(),
             entropy: Box::new(move |buf| rng.fill(buf)),
-            durable: self.durable,
+            log: None,
         };
         FileConsumerStore::open(place, &Self::info(text))
     }
@@ -75,7 +74,7 @@ fn a_damaged_state() {
     for cipher in CIPHERS {
         let keys = cipher.and_then(|cipher| ring("k", "", cipher));
         let kind = Kind::new(StoreCompression::None, keys.clone());
-        let member = Member { keys, durable: true };
+        let member = Member { keys };
         let fs = CrashFs::default();
         let mut stream = kind.create(&fs).unwrap();
         (1..=20).for_each(|n| _ = put(&mut stream, "s", n).unwrap());

@@ -69,7 +69,7 @@ impl Stream {
             stream_dir: &dir,
             keys: self.keys.as_ref(),
             entropy: Box::new(move |buf| env.entropy(buf)),
-            durable: false,
+            log: None,
         };
         let config = ConsumerConfig { name: name.to_owned(), ..config.clone() };
         let info = FileConsumerInfo { created: Time::ZERO, name: name.to_owned(), config };
@@ -334,7 +334,7 @@ fn metas() {
         stream_dir: &dir,
         keys: None,
         entropy: Box::new(|_| {}),
-        durable: true,
+        log: None,
     };
     let mut store = FileConsumerStore::open(place, &info).unwrap();
     let read = || {

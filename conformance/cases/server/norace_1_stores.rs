@@ -40,7 +40,7 @@ fn consumers_at_the_same_time() {
             stream_dir: &dir,
             keys: None,
             entropy: Box::new(move |buf| env.entropy(buf)),
-            durable: false,
+            log: None,
         };
         let (ack_policy, of) = (AckPolicy::Explicit, name.clone());
         let config = ConsumerConfig { name: of, ack_policy, ..ConsumerConfig::default() };

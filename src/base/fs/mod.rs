@@ -3,6 +3,7 @@
 //! network threads calls it through [`crate::base::tasks::TaskScope::blocking`].
 
 mod crash;
+mod direct;
 mod folders;
 mod gate;
 mod mem;
@@ -48,6 +49,9 @@ pub struct OpenMode {
     /// Keep the descriptor, so that the file stays readable after it is removed or replaced.
     /// Otherwise a [`FilePool`] may close the file, and open its path again.
     pub pinned: bool,
+    /// Let writes bypass the system's cache, where it can do that. A write may then replace what
+    /// follows it by zeros, up to the next multiple of 4 KiB, so this suits only a log.
+    pub direct: bool,
     /// Permission bits of a created file; 0 means `0o600`.
     pub mode: u32,
 }

@@ -1,5 +1,6 @@
 //! The machine's file system.
 
+use super::direct::DirectFile;
 use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing, folders};
 use crate::base::sorted::Sort as _;
 use crate::base::{Rng, host, long_step};
@@ -98,7 +99,10 @@ impl File for OsFile {
 }
 
 /// Syncs a file. A disk may take seconds for that, so it is a long step.
-fn sync(file: &std::fs::File, how: fn(&std::fs::File) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn sync(
+    file: &std::fs::File,
+    how: fn(&std::fs::File) -> io::Result<()>,
+) -> io::Result<()> {
     long_step::run(|| host::sync(file, how))
 }
 
@@ -132,7 +136,11 @@ fn open(path: &Path, mode: OpenMode) -> io::Result<std::fs::File> {
 
 impl Fs for OsFs {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(OsFile { file: open(path, mode)?, append: mode.append }))
+        let file = open(path, mode)?;
+        if mode.direct && host::bypass_cache(&file, true).is_ok() {
+            return Ok(Box::new(DirectFile::new(file)));
+        }
+        Ok(Box::new(OsFile { file, append: mode.append }))
     }
 
     // Read and write whole files from front to back instead of by offset, because pipes and devices

@@ -299,6 +299,7 @@ mod tests {
         truncate: true,
         append: false,
         pinned: false,
+        direct: false,
         mode: 0,
     };
 

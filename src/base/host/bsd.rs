@@ -1,6 +1,6 @@
 //! macOS and FreeBSD, which have `sysctl` where Linux has `/proc`.
 
-pub use super::not_linux::{allocate, entropy, exchange, sync_file_system};
+pub use super::not_linux::{allocate, bypass_cache, entropy, exchange, mount_id, sync_file_system};
 
 use super::{Resources, Thread, uuid};
 use crate::base::Env;

@@ -48,8 +48,28 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
 }
 
 /// Makes a file durable with `how`, which is one of std's two syncs.
+///
+/// Linux marks pages as clean although their write has failed. They could be read, and a later sync would
+/// pass without writing them. So a failure drops them from the cache.
 pub fn sync(file: &File, how: fn(&File) -> io::Result<()>) -> io::Result<()> {
-    how(file)
+    how(file).inspect_err(|_| _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed))
+}
+
+/// Sets whether reads and writes of a file bypass the cache. Not every file system can.
+pub fn bypass_cache(file: &File, is_on: bool) -> io::Result<()> {
+    let mut flags = rustix::fs::fcntl_getfl(file)?;
+    flags.set(rustix::fs::OFlags::DIRECT, is_on);
+    Ok(rustix::fs::fcntl_setfl(file, flags)?)
+}
+
+/// A number for the mount that holds the path, which no other mount of this boot has. Linux tells it
+/// from 6.8 on.
+pub fn mount_id(path: &Path) -> Option<u64> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+    const MNT_ID_UNIQUE: u32 = 0x4000;
+    let wanted = StatxFlags::from_bits_retain(MNT_ID_UNIQUE);
+    let found = statx(CWD, path, AtFlags::empty(), wanted).ok()?;
+    (found.stx_mask & MNT_ID_UNIQUE != 0).then_some(found.stx_mnt_id)
 }
 
 /// Makes all of the file system that holds the path durable.

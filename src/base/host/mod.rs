@@ -32,7 +32,8 @@ pub(super) use family::{
 };
 pub(super) use procfs::BOOT_ID;
 pub(super) use system::{
-    allocate, available, entropy, exchange, memory, sync, sync_file_system, volume_size,
+    allocate, available, bypass_cache, entropy, exchange, memory, sync, sync_file_system,
+    volume_size,
 };
 
 use super::Env;
@@ -157,9 +158,16 @@ pub fn data_bytes(env: &Env) -> Option<u64> {
     if env.is_simulated() { procfs::data_bytes(env) } else { system::data_bytes(env) }
 }
 
-/// The machine's boot id, if the system has one. Unsynced writes from another boot may be lost.
+/// The machine's boot id, if the system has one.
 pub fn boot_id(env: &Env) -> Option<[u8; 16]> {
     if env.is_simulated() { procfs::boot_id(env) } else { system::boot_id(env) }
+}
+
+/// Identifies the system's cache of the volume that holds `path`, by the boot and the mount. Unsynced
+/// writes to another cache may be lost.
+pub fn cache_id(env: &Env, path: &Path) -> Option<[u8; 16]> {
+    let mount = if env.is_simulated() { 0 } else { system::mount_id(path)? };
+    Some((u128::from_be_bytes(boot_id(env)?) ^ u128::from(mount)).to_be_bytes())
 }
 
 /// The bytes of a UUID in hexadecimal digits.

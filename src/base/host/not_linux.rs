@@ -23,3 +23,13 @@ pub fn sync_file_system(_path: &Path) -> io::Result<()> {
 pub fn exchange(_one: &Path, _other: &Path) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
+
+/// Only Linux is asked to bypass its cache.
+pub fn bypass_cache(_file: &File, _is_on: bool) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Only Linux tells one mount of a volume from the next, so elsewhere all count as the same.
+pub fn mount_id(_path: &Path) -> Option<u64> {
+    Some(0)
+}

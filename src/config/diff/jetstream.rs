@@ -35,8 +35,6 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
         stream_max_buffered_msgs,
         stream_max_buffered_size,
         sync_interval,
-        // Upstream takes a reload that only adds or removes the default.
-        has_sync_interval: _,
         sync_always,
         raft_log,
         failover_timeout,

@@ -15,8 +15,8 @@ keys! {
         /// all streams in files together. A reload can raise a configured value
         MaxFileStore("max_file_store", "max_file"):
             Size, default "3/4 of the free space", reloads Partly;
-        /// time between syncs to disk, or `always`; see [durability.md](durability.md)
-        SyncInterval("sync_interval", "sync"): Duration, default "a second for messages, otherwise `\"2m\"`", reloads No;
+        /// `always` syncs before each acknowledgement; with a duration, [a power cut loses messages](durability.md#if-you-want-less)
+        SyncInterval("sync_interval", "sync"): Duration, default "`always`", reloads No;
         /// `shared`: [one Raft log](clusters.md#one-log-for-all-groups) for all groups; or `per_group`
         RaftLog("raft_log"): String, default "`shared`", reloads No, OnlyHere;
         /// [replace the leaders](clusters.md#failover) of a server that is silent for so long; at least `"750ms"`

@@ -59,9 +59,16 @@ pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, pos
     if !metadata::is_level_enough(&request.headers) {
         return to.status(posts, "412 Required Api Level");
     }
+    if account.is_parking_full() && !account.ctx.log.is_released(stream.logged()) {
+        return to.status(posts, "429 Too Many Requests");
+    }
     match parse(&request.payload, subject) {
         Ok(request) if request.multi_last.is_empty() => one_or_more(&stream, request, to, posts),
-        Ok(request) => multi(account, &stream, &request, to, posts),
+        Ok(request) => {
+            let mark = posts.mark();
+            multi(account, &stream, &request, to, posts);
+            stream.park_until_durable(mark, posts);
+        }
         Err(status) => to.status(posts, status),
     }
 }
@@ -195,13 +202,19 @@ fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: ReplyTo, posts: &m
             } else {
                 store.load_last(Filter::of(request.last_by_subj.as_bytes()), &mut found)
             };
+            let (mark, is_durable) =
+                (posts.mark(), loaded.is_ok() && state.readers.is_durable(found.seq));
             drop(state);
-            return match loaded {
+            match loaded {
                 Err(error) if stream.may_hide_message(&error) => to.status(posts, DAMAGED),
                 Err(_) => to.status(posts, "404 Message Not Found"),
                 Ok(()) if request.no_hdr => to.send(posts, b"", found.payload()),
                 Ok(()) => to.message(posts, stream, &found, None),
-            };
+            }
+            if !is_durable {
+                stream.park_until_durable(mark, posts);
+            }
+            return;
         }
         let filter = Filter::of(request.next_by_subj.as_bytes());
         let Ok((pending, valid_through)) = store.num_pending(seq, filter, false) else { return };
@@ -251,6 +264,14 @@ impl Work for Batch {
         if self.stream.account.upgrade().is_some_and(|account| waits_for_link(&account, &self)) {
             return;
         }
+        let (mark, stream) = (posts.mark(), self.stream.clone());
+        self.send_part(posts);
+        stream.park_until_durable(mark, posts);
+    }
+}
+
+impl Batch {
+    fn send_part(self: Arc<Self>, posts: &mut Posts) {
         let Self { stream, request, to, .. } = &*self;
         let mut next = *self.next.lock();
         let filter = Filter::of(request.next_by_subj.as_bytes());
@@ -356,7 +377,13 @@ fn multi(
         Ok((_, pending)) => {
             let rest = Rest { messages, last: 0, pending, up_to };
             let rest = Mutex::new(Rank::Leaf, rest);
-            Arc::new(Multi { stream: stream.clone(), to, rest, _held: held }).run(posts);
+            let multi = Arc::new(Multi { stream: stream.clone(), to, rest, _held: held });
+            // A slow link would run it later, whether or not the messages are durable by then.
+            if stream.ctx.log.is_released(stream.logged()) {
+                multi.run(posts)
+            } else {
+                posts.later(multi)
+            }
         }
         Err(StoreError::TooManyResults) => to.status(posts, "413 Too Many Results"),
         Err(error) if stream.may_hide_message(&error) => to.status(posts, DAMAGED),

@@ -34,9 +34,11 @@ pub use others::DisabledAccount;
 pub(in crate::jetstream) use pacer::Pacer;
 pub use subjects::serve;
 
+use crate::base::blocking_task::BoxFuture;
+use crate::base::lock::{Mutex, Rank};
 use crate::base::queue::Worker;
 use crate::base::tasks;
-use crate::broker::{Account, Posts, service};
+use crate::broker::{Account, Posts, Work, service};
 use crate::jetstream::common::request::{ApiLane, Dropped, Guard, Request};
 use crate::jetstream::common::response::{
     self, Answer, PREFIX, RESET, RequestParts, envelope, time_response,
@@ -45,6 +47,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, LimitReached};
 use crate::jetstream::stream::JsAccount;
 use crate::jetstream::{consumer, metadata};
+use crate::model::StorageType;
 use crate::model::api::ApiRequest;
 use call::{Call, Mode};
 use routes::{Place, Route, topic};
@@ -350,10 +353,49 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
         headers: &headers,
     };
     time_response(account, asked.subject, request.queued);
-    service::publish(&account.ctx.hub, account.endpoint(), |posts| match is_quiet {
-        true => response::answer(account, &asked, &text, posts),
-        false => response::post(account, &asked, &text, posts),
+    service::publish(&account.ctx.hub, account.endpoint(), |posts| {
+        let (mark, position) = (posts.mark(), shown_position(account, request));
+        match is_quiet {
+            true => response::answer(account, &asked, &text, posts),
+            false => response::post(account, &asked, &text, posts),
+        }
+        if !account.ctx.log.is_released(position) {
+            let (task, _holds) = (
+                Mutex::new(Rank::Leaf, call.after.take()),
+                (call.hold.take(), request.hold.clone()),
+            );
+            posts.later(Arc::new(Answered { account: Arc::clone(account), task, _holds }));
+            account.send_after_sync(position, posts.split_off(mark), Default::default());
+        }
     });
+}
+
+/// The position in the server's log of the last change that the answer to a request may show.
+fn shown_position(account: &JsAccount, request: &Request) -> u64 {
+    let position = account.logged();
+    let is_in_memory = || {
+        let (_, names) = ApiRequest::parse(request.subject.strip_prefix(PREFIX)?)?;
+        let stream = account.stream(std::str::from_utf8(names.stream).ok()?).ok()?;
+        Some(stream.config().storage == StorageType::Memory)
+    };
+    // Such a stream goes on while the disk stalls.
+    if account.ctx.log.is_released(position) || is_in_memory() == Some(true) { 0 } else { position }
+}
+
+/// What follows an answer that has waited for a sync.
+struct Answered {
+    account: Arc<JsAccount>,
+    /// See [`Call::afterwards`].
+    task: Mutex<Option<BoxFuture>>,
+    /// A consumer delivers only after the answer.
+    _holds: (Option<consumer::Hold>, Option<Guard>),
+}
+
+impl Work for Answered {
+    fn run(self: Arc<Self>, _: &mut Posts) {
+        let task = self.task.lock().take();
+        task.into_iter().for_each(|task| self.account.ctx.tasks.spawn_blocking_task(task));
+    }
 }
 
 /// The "not enabled" response for an account without JetStream, or `None` to stay silent. `subject`

@@ -72,7 +72,9 @@ impl EnabledAccounts {
             if self.shares_folder(name) {
                 return log.warn(format_args!("{}", spelling::refusal("account", name)));
             }
-            let removed = self.ctx.hub.env.fs().remove_dir_all(&self.ctx.account_dir(name));
+            let dir = self.ctx.account_dir(name);
+            let removed =
+                self.ctx.hub.env.fs().remove_dir_all(&dir).and_then(|()| self.ctx.log.forget(&dir));
             if let Err(e) = removed
                 && e.kind() != ErrorKind::NotFound
             {

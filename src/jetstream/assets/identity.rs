@@ -11,6 +11,7 @@
 use super::Assets;
 use crate::base::json;
 use crate::jetstream::common::subjects::META;
+use crate::jetstream::consumer::Consumer;
 use crate::jetstream::group::Group;
 use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::identity::Identity;
@@ -21,6 +22,7 @@ use crate::store::file::files;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
 
 /// In the folder of a stream, a consumer or a log.
 const IDENTITY: &str = Note::Identity.file();
@@ -99,6 +101,28 @@ impl Assets {
         self.history.get() == Some(&saved.history)
     }
 
+    /// Like [`Assets::save_identity`]. That of a new consumer shares the sync of its other files. Blocks.
+    pub(super) fn save_consumer_identity(
+        &self,
+        consumer: &Arc<Consumer>,
+        dir: Option<&Path>,
+        identity: Identity,
+    ) {
+        let is_missing = |dir: &Path| self.ctx.hub.env.fs().metadata(&dir.join(IDENTITY)).is_err();
+        if dir.is_some_and(is_missing) {
+            // After an error, the next step tries again, and logs the cause.
+            _ = consumer.add_file(IDENTITY, &self.encoded(identity.clone()));
+        }
+        self.save_identity(dir, identity, consumer.created.unix_ns(), false);
+    }
+
+    fn encoded(&self, identity: Identity) -> Vec<u8> {
+        json::compact(&SavedIdentity {
+            identity,
+            history: self.history.get().cloned().unwrap_or_default(),
+        })
+    }
+
     /// Saves an asset's identity in its folder and in that of its log, where they exist.
     /// `created` is the time in its `meta.inf`. Blocks.
     pub(super) fn save_identity(
@@ -114,8 +138,7 @@ impl Assets {
             self.ctx.options.load().sync_always || created < identity.created || is_only_copy;
         let (group, shared) = (identity.group.clone(), self.node.shared_logs());
         let log = (!group.is_empty() && shared.is_none()).then(|| Group::dir(&self.ctx, &group));
-        let history = self.history.get().cloned().unwrap_or_default();
-        let content = json::compact(&SavedIdentity { identity, history });
+        let content = self.encoded(identity);
         shared.inspect(|shared| shared.save_note(&group, Note::Identity, &content));
         let fs = self.ctx.hub.env.fs();
         // A power cut may leave a folder without its identity only if it also begins a new history.

@@ -26,6 +26,7 @@ mod migration;
 pub mod open;
 mod orphans;
 mod reconcile;
+pub mod reopen;
 mod restore;
 mod restoring;
 mod takeover;

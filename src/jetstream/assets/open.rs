@@ -37,7 +37,7 @@ pub fn recover_streams(js: &Arc<JsAccount>) {
     }
 }
 
-fn recover_stream(js: &Arc<JsAccount>, dir: &Path) -> Result<(), String> {
+pub(super) fn recover_stream(js: &Arc<JsAccount>, dir: &Path) -> Result<(), String> {
     if let Some(offline) = offline_on_disk(js, dir) {
         let (account, name) = (&js.account.name, offline.config.name.clone());
         let reason = &offline.reason;

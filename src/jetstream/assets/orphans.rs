@@ -67,7 +67,8 @@ impl Assets {
             .hub
             .log
             .warn(format_args!("Detected orphan '{account} > {name}', keeping it in {to:?}"));
-        fs.create_dir_all(&place).and_then(|()| fs.rename(dir, &to)).map(|()| to)
+        fs.create_dir_all(&place).and_then(|()| fs.rename(dir, &to))?;
+        self.ctx.log.forget(dir).map(|()| to)
     }
 
     /// Removes the folder of a stream or log that was deleted for certain, and sets any other

@@ -75,7 +75,7 @@ fn delete_if_there(account: &JsAccount, name: &str) -> Result<(), ApiError> {
 }
 
 /// Stops a stream and leaves its files. Blocks.
-fn close(account: &JsAccount, name: &str) {
+pub(super) fn close(account: &JsAccount, name: &str) {
     if let Some(stream) = account.remove(name) {
         stream.stop();
     }
@@ -556,7 +556,7 @@ impl Assets {
             && has_other_files() == Some(true)
         {
             // The earlier consumer could not be opened, and a new one would take over its state.
-            consumer_store::delete_folder(self.ctx.hub.env.fs(), dir, name, true)
+            consumer_store::delete_folder(self.ctx.hub.env.fs(), dir)
                 .map_err(errors::consumer_create)?;
         }
         // Before the consumer joins its group, which may ask for its admission at once.
@@ -572,6 +572,14 @@ impl Assets {
             Ok(consumer) => (consumer.clone(), consumer.update_held(config)?),
             Err(_) => {
                 let (consumer, hold) = stream.add_consumer(config, assignment.created)?;
+                // Its start must be durable before the answer. With a group, its election sees to that.
+                if !assignment.group.is_replicated() && before.is_some() && !consumer.is_volatile()
+                {
+                    self.ctx
+                        .log
+                        .sync(stream.account.upgrade().map_or(0, |it| it.logged()))
+                        .map_err(errors::consumer_store_failed)?;
+                }
                 (consumer, Some(hold))
             }
         };
@@ -593,7 +601,7 @@ impl Assets {
             let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.node.id));
             consumer.join(&self.node, assignment, is_new).map_err(errors::consumer_create)?;
         }
-        self.save_identity(dir.as_deref(), own, consumer.created.unix_ns(), false);
+        self.save_consumer_identity(&consumer, dir.as_deref(), own);
         self.migrations.watch(assignment.account(), &stream.name, name);
         Ok(())
     }

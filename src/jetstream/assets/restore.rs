@@ -11,6 +11,7 @@ use crate::jetstream::events::Action;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config::Plan;
 use crate::jetstream::plan::{bounds, consumer_config as consumer, stream_config, table_size};
+use crate::jetstream::stream::configure::remove_folder;
 use crate::jetstream::stream::{JsAccount, Store, Stream};
 use crate::model::{
     ConsumerAction, ConsumerConfig, ConsumerState, FileConsumerInfo, FileStreamInfo, StorageType,
@@ -204,7 +205,7 @@ pub fn restore_stream(
     // The reservation lasts until the stream counts its own bytes.
     drop(admission);
     // Files without a stream would count against nobody's limits.
-    let stream = stream.inspect_err(|_| _ = env.fs().remove_dir_all(&dir))?;
+    let stream = stream.inspect_err(|_| _ = remove_folder(ctx, &dir))?;
     adopt(account, &stream).map_err(Failure::Taken)?;
     Ok(stream)
 }
@@ -243,6 +244,6 @@ fn load(
     if let Ok(stream) = &stream {
         stream.recover_consumers();
     }
-    from.delete()?;
+    from.delete(&account.ctx)?;
     Ok(stream?)
 }

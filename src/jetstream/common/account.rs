@@ -1,12 +1,15 @@
 //! What the streams, consumers and requests of one account share.
 
+use super::log::{Output, Sender};
 use super::overhead::Overhead;
 use super::questions::Questions;
 use super::request::Queue;
-use crate::base::limits::ACCOUNT_THREADS_MAX;
+use crate::base::histogram::Underway;
+use crate::base::limits::{ACCOUNT_THREADS_MAX, MAX_PARKED_BYTES};
 use crate::base::share::ThreadShare;
 use crate::base::tally::Tally;
-use crate::broker::{Account, Endpoint, Service, SlowLink, Subscription, service};
+use crate::broker::posts::Mark;
+use crate::broker::{Account, Endpoint, Posts, Service, SlowLink, Subscription, service};
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::context::Context;
 use crate::jetstream::events::{self, Action, StreamAction};
@@ -15,7 +18,11 @@ use crate::model::short_hash;
 use crate::store::file::{layout, spelling};
 use arc_swap::ArcSwap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+
+/// About the memory of an output that waits for a sync, without its messages.
+const PARKED_OVERHEAD: usize = 2 * size_of::<Output>();
 
 /// An account's limits, usage and subjects.
 #[derive(Debug)]
@@ -44,12 +51,16 @@ pub struct AccountContext {
     pub questions: Questions,
     /// The link that cannot keep up with its responses, their advisories or its snapshots.
     pub slow_link: SlowLink,
+    /// The position in the server's log of the last change to its streams and consumers.
+    logged: AtomicU64,
     endpoint: OnceLock<Arc<Endpoint>>,
 }
 
 /// What an account has on this server that counts against a number, its storage or a cluster's table.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
+    /// Output that waits for a sync.
+    pub parked: Arc<Tally>,
     /// Open atomic batches.
     pub atomic: Arc<Tally>,
     /// Open fast batches.
@@ -99,6 +110,7 @@ impl AccountContext {
             threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
             questions: Questions::new(ctx),
             slow_link: SlowLink::default(),
+            logged: 0.into(),
             endpoint: OnceLock::new(),
         }
     }
@@ -113,12 +125,50 @@ impl AccountContext {
         self.endpoint.get().expect("the service is set first")
     }
 
-    /// Waits while a route or gateway has a backlog of the account's responses. Call this before
+    /// Notes a change to one of its streams or consumers at this position of the server's log.
+    pub(in crate::jetstream) fn note_logged(&self, position: u64) {
+        self.logged.fetch_max(position, Ordering::AcqRel);
+    }
+
+    /// The position of the last such change.
+    pub(in crate::jetstream) fn logged(&self) -> u64 {
+        self.logged.load(Ordering::Acquire)
+    }
+
+    /// Holds back what was posted since `mark`, until the server's log is durable up to `position`.
+    pub(in crate::jetstream) fn park(&self, position: u64, mark: Mark, posts: &mut Posts) {
+        if !self.ctx.log.is_released(position) {
+            self.send_after_sync(position, posts.split_off(mark), Underway::default());
+        }
+    }
+
+    /// Sends `posts` once that position is durable, and then times the `acks` among them.
+    pub(in crate::jetstream) fn send_after_sync(
+        &self,
+        position: u64,
+        posts: Posts,
+        acks: Underway,
+    ) {
+        if posts.is_empty() {
+            return;
+        }
+        let mut held = self.counts.parked.hold();
+        held.set(posts.bytes() + PARKED_OVERHEAD);
+        let (sender, by) = (Sender::Account(self.account.id.into()), self.endpoint().clone());
+        self.ctx.send_after_sync(Output { position, sender, by, posts, acks, held: Some(held) });
+    }
+
+    /// Whether so much of its output waits for a sync that it must cause no more.
+    pub(in crate::jetstream) fn is_parking_full(&self) -> bool {
+        self.counts.parked.bytes() >= MAX_PARKED_BYTES
+    }
+
+    /// Waits while a route, a gateway or the disk has a backlog of the account's responses. Call this before
     /// building one: a few bytes ask for megabytes. Returns false if JetStream stops meanwhile.
     pub async fn await_links(&self) -> bool {
         /// This polls: a link wakes waiters only when it is half empty, which publishers may never let it become.
         const LOOK: std::time::Duration = std::time::Duration::from_millis(10);
-        while self.slow_link.get().is_some() {
+        while self.slow_link.get().is_some() || self.is_parking_full() {
             if self.ctx.tasks.is_cancelled() {
                 return false;
             }

@@ -7,10 +7,11 @@ use crate::base::share::ThreadShare;
 use crate::base::sorted::SortedMap;
 use crate::base::tally::Tally;
 use crate::base::tasks::TaskScope;
-use crate::broker::{Account, Endpoint, Hub, service};
+use crate::broker::{Account, Hears, Hub, Requester, service};
 use crate::config::feature_flags::Features;
 use crate::config::jetstream::JetStreamOptions;
 use crate::jetstream::common::footprint::MemoryBudget;
+use crate::jetstream::common::log::{CHECKPOINT_DELAY, ServerLog};
 use crate::jetstream::deadlines::Deadlines;
 use crate::jetstream::events::{self, OutOfStorage};
 use crate::jetstream::latencies::Latencies;
@@ -28,7 +29,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The maximum number of threads that write streams to disk.
 const COMMIT_THREADS: usize = 8;
@@ -57,6 +58,8 @@ pub enum Ending {
     Lasting,
     /// Until the disk has room.
     UntilRoom,
+    /// Until the disk takes writes again.
+    UntilWritable,
 }
 
 /// State shared by all of JetStream on a server.
@@ -76,9 +79,13 @@ pub struct Context {
     pub features: Features,
     /// Its tasks.
     pub tasks: TaskScope,
-    /// Makes streams durable.
+    /// Makes all changes durable.
+    pub log: ServerLog,
+    /// Syncs the files of streams.
     pub commits: CommitPool,
-    /// Makes consumers durable.
+    /// Is notified when a write error has stopped a stream.
+    pub(in crate::jetstream) stream_failed: Notify,
+    /// Writes the files of consumers.
     pub(crate) consumer_syncs: ConsumerSyncs,
     /// Threads for the input of Raft groups that may cause a sync.
     pub elections: ThreadShare,
@@ -168,7 +175,7 @@ impl Context {
         tasks: &TaskScope,
     ) -> Arc<Self> {
         Arc::new(Self {
-            consumer_syncs: ConsumerSyncs::new(&hub.env, tasks, options.ack_sync_delay()),
+            consumer_syncs: ConsumerSyncs::new(&hub.env, tasks, CHECKPOINT_DELAY),
             hub,
             identity,
             system,
@@ -176,6 +183,8 @@ impl Context {
             dir,
             features,
             tasks: tasks.clone(),
+            log: ServerLog::default(),
+            stream_failed: Notify::new(),
             commits: CommitPool::new(tasks, COMMIT_THREADS),
             elections: ThreadShare::new(tasks, ELECTION_THREADS),
             transfers: ThreadShare::new(tasks, TRANSFERS_MAX),
@@ -220,9 +229,10 @@ impl Context {
         self.hub.env.file_pool().is_some_and(FilePool::is_stalled)
     }
 
-    /// Shuts JetStream down after an error that all streams will meet; the server keeps running.
-    pub fn disk_failed(self: &Arc<Self>, name: &str, by: &Arc<Endpoint>, error: &io::Error) {
-        let ending = if is_no_room(error) { Ending::UntilRoom } else { Ending::Lasting };
+    /// Shuts JetStream down after an error that all streams will meet. The server keeps running, and starts
+    /// it again.
+    pub fn disk_failed(self: &Arc<Self>, name: &str, error: &io::Error) {
+        let ending = if is_no_room(error) { Ending::UntilRoom } else { Ending::UntilWritable };
         let is_first =
             |broken: &mut Option<_>| broken.is_none() && broken.replace(ending).is_none();
         if !self.broken.send_if_modified(is_first) {
@@ -232,7 +242,7 @@ impl Context {
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
                 log.error(format_args!("JetStream out of File resources, will be DISABLED"));
-                self.publish_out_of_storage(name, by);
+                self.publish_out_of_storage(name);
             }
             ErrorKind::PermissionDenied => log.warn(format_args!(
                 "Filesystem permission denied while writing msg, disabling JetStream: {error}"
@@ -243,9 +253,9 @@ impl Context {
 
     /// Publishes the out-of-storage advisory in the system account. Uses a task, because the caller
     /// may be inside a delivery.
-    fn publish_out_of_storage(self: &Arc<Self>, name: &str, by: &Arc<Endpoint>) {
+    fn publish_out_of_storage(self: &Arc<Self>, name: &str) {
         let Some(system) = self.system.clone() else { return };
-        let (ctx, by, name) = (self.clone(), by.clone(), name.to_owned());
+        let (ctx, name) = (self.clone(), name.to_owned());
         self.tasks.spawn(async move {
             let event = OutOfStorage {
                 server: &ctx.identity.name,
@@ -253,7 +263,10 @@ impl Context {
                 stream: &name,
                 cluster: &ctx.cluster_name(),
             };
-            service::publish(&ctx.hub, &by, |posts| events::publish(&ctx, &system, posts, &event));
+            let by = Requester::new(&ctx.hub, Hears::Servers);
+            service::publish(&ctx.hub, by.endpoint(), |posts| {
+                events::publish(&ctx, &system, posts, &event)
+            });
         });
     }
 

@@ -4,6 +4,8 @@ use crate::base::histogram::Histogram;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::OnceLock;
+use std::time::Duration;
 
 /// The most requests whose arrival [`Arrivals`] remembers.
 const SLOTS: usize = 4096;
@@ -15,6 +17,8 @@ pub struct Latencies {
     pub ack: Histogram,
     /// A sync of a stream or a Raft log.
     pub sync: Histogram,
+    /// The time of a sync at the start, if that was slow.
+    pub slow_sync: OnceLock<Duration>,
     /// From a leader's append of an entry to its commit.
     pub commit: Histogram,
     /// From a read-only API request to its response.

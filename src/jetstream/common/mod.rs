@@ -10,6 +10,7 @@
 //! | [`footprint`] | what streams in memory really take |
 //! | [`kept_reply`] | reply subjects that wait for their answer |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
+//! | [`log`] | the server's log: its syncs, and the output that waits for them |
 //! | [`metadata`] | what servers write into the metadata of streams and consumers |
 //! | [`overhead`] | an account's budget for memory beside its messages |
 //! | [`policy`] | how MQTT's streams differ from others |
@@ -29,6 +30,7 @@ pub mod events;
 pub mod footprint;
 pub mod kept_reply;
 pub mod latencies;
+pub mod log;
 pub mod metadata;
 pub mod overhead;
 pub mod policy;

@@ -258,9 +258,6 @@ impl Consumer {
             }
             wake |= state.core.has_freed_key();
             self.report_done(stream, state, posts);
-            if !state.confirm.is_empty() {
-                self.save_soon(state);
-            }
             self.replicate(state, mark, true, posts);
             self.after_change(state);
         });

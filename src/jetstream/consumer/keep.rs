@@ -1,20 +1,6 @@
-//! The state of a consumer on disk.
-//!
-//! The state is written at most 100 ms after a change, and before an acknowledgement is confirmed.
-//! With order per key, it is also written before a message is sent.
-//!
-//! Blocking threads write it; one write covers all changes and all waiting clients. It costs as
-//! much as the changes, since the store appends them to a journal. The server's next round of syncs
-//! makes them durable.
+//! Opens, finds and removes the files of a consumer.
 
-use super::core::Unsaved;
-use super::outlet::answer;
-use super::{Consumer, State};
-use crate::base::disk::DiskUse;
-use crate::broker::posts::Mark;
-use crate::broker::{Posts, service};
-use crate::jetstream::common::kept_reply::KeptReply;
-use crate::jetstream::context::Context;
+use crate::jetstream::common::account::AccountContext;
 use crate::jetstream::stream::Stream;
 use crate::model::{
     ConsumerConfig, ConsumerState, DeliverPolicy, FileConsumerInfo, SequencePair, StorageType,
@@ -23,12 +9,11 @@ use crate::store::consumer::ConsumerStore;
 use crate::store::file::consumer_store::{self, FileConsumerStore, Place};
 use crate::store::file::consumers::{self, ConsumerError};
 use crate::store::file::files::FileError;
-use crate::store::file::{consumer_syncs, files, layout, spelling};
+use crate::store::file::{files, layout, spelling};
 use crate::store::stream::StoreError;
 use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::Arc;
 
 /// Whether a consumer lives in memory, without files.
 pub(super) fn is_volatile(stream: &Stream, config: &ConsumerConfig) -> bool {
@@ -98,11 +83,11 @@ fn open_sound(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsumerSt
             stream_dir: &dir,
             keys: keys.as_deref(),
             entropy: Box::new(move |buf| env.entropy(buf)),
-            durable: stream.ctx.options.load().sync_always,
+            log: stream.ctx.log.redo(),
         }
     };
     let folder = layout::consumer(&dir, &info.name);
-    let opened = match FileConsumerStore::open_unsynced(place(), info) {
+    let opened = match FileConsumerStore::open(place(), info) {
         // The consumer is being created again: `info` replaces the file, and the state stays.
         Err(e) if e.is_damage_in(layout::META) => {
             let renamed =
@@ -203,7 +188,7 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
                 stream.name, found.name
             ));
         }
-        is_empty && consumer_store::delete_folder(fs, &folder, &found.name, false).is_ok()
+        is_empty && consumer_store::delete_folder(fs, &folder).is_ok()
     };
     match consumers::consumers(fs, &dir, &stream.name, keys.as_deref()) {
         Ok(found) => Some(
@@ -221,151 +206,12 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
 }
 
 /// Removes the files. Blocks.
-pub(super) fn delete(ctx: &Context, kept: &mut FileConsumerStore) -> Result<(), StoreError> {
-    kept.delete().inspect(|()| ctx.consumer_syncs.add_deleted(kept))
-}
-
-impl Consumer {
-    /// Writes its whole state, and syncs it. Blocks.
-    pub(in crate::jetstream) fn save_now(&self) -> Result<(), StoreError> {
-        match &mut *self.kept.lock() {
-            Some(kept) => self.save_snapshot(kept).and_then(|()| kept.flush()),
-            None => Ok(()),
-        }
-    }
-
-    /// Writes the state that it was opened with, unless its files have that. Blocks.
-    pub(super) fn save_opened(self: &Arc<Self>) -> Result<(), StoreError> {
-        let Some(kept) = &mut *self.kept.lock() else { return Ok(()) };
-        let is_new = !kept.has_state();
-        match self.save_snapshot(kept) {
-            // On a full disk, the consumers that exist have to serve, and so make room.
-            Err(StoreError::Io(e)) if !is_new => self.warn_unsaved(&e.into()),
-            saved => saved?,
-        }
-        self.sync_later(kept);
-        Ok(())
-    }
-
-    fn save_snapshot(&self, kept: &mut FileConsumerStore) -> Result<(), StoreError> {
-        self.state.lock().core.forget_saved();
-        kept.save(&self.snapshot())
-    }
-
-    /// Has the next round sync what was written.
-    pub(super) fn sync_later(self: &Arc<Self>, kept: &mut FileConsumerStore) {
-        self.ctx.consumer_syncs.add(kept, Arc::<Self>::downgrade(self));
-    }
-
-    /// Starts saving the state on a blocking thread.
-    pub(super) fn save_soon(self: &Arc<Self>, state: &mut State) {
-        if !std::mem::replace(&mut state.saving, true) {
-            let consumer = self.clone();
-            self.spawn_blocking(move || consumer.save());
-        }
-    }
-
-    /// Holds back what was posted since `mark` until the state is written. After a kill, the
-    /// consumer would otherwise not know which keys are out.
-    pub(super) fn send_after_save(
-        self: &Arc<Self>,
-        state: &mut State,
-        mark: Mark,
-        posts: &mut Posts,
-    ) {
-        let output = posts.split_off(mark);
-        match state.unsent.is_empty() {
-            true => *state.unsent = output,
-            false => state.unsent.append(output),
-        }
-        self.save_soon(state);
-    }
-
-    /// Runs blocking work on the threads of the consumer's account.
-    pub(super) fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
-        match self.stream.upgrade() {
-            Some(stream) => stream.spawn_blocking(work),
-            None => self.ctx.tasks.spawn_blocking(work),
-        }
-    }
-
-    /// Writes the state, and again while it changes or clients wait for it. Blocks.
-    fn save(self: &Arc<Self>) {
-        loop {
-            let mut kept = self.kept.lock();
-            let (unsaved, confirm, mut unsent) = {
-                let (now, wall_ns) = (self.now(), self.ctx.now_ns());
-                let mut state = self.state.lock();
-                let is_due = state.save_at.take_if(|at| at.0 as i64 <= now).is_some();
-                let confirm = state.confirm.take();
-                let unsent = state.unsent.take();
-                if !is_due && confirm.is_empty() && unsent.is_empty() {
-                    state.saving = false;
-                    return;
-                }
-                (state.core.take_unsaved(now, wall_ns), confirm, unsent)
-            };
-            let written = match (&mut *kept, unsaved) {
-                (Some(kept), Unsaved::All(state)) => kept.save(&state),
-                (Some(kept), Unsaved::Changes(changes)) => kept.append(&changes),
-                // The consumer was deleted.
-                (None, _) => Err(StoreError::Closed),
-            };
-            if written.is_err() {
-                self.state.lock().core.forget_saved();
-            }
-            kept.iter_mut().for_each(|kept| self.sync_later(kept));
-            drop(kept);
-            // A full disk does not stop the deliveries, which may free it.
-            if !unsent.is_empty() {
-                let fill = &mut |posts: &mut Posts| posts.append(std::mem::take(&mut unsent));
-                service::publish_using(&self.ctx.hub, &self.endpoint, DiskUse::Usual, fill);
-            }
-            match written {
-                Ok(()) => self.confirm(&confirm),
-                Err(StoreError::Closed) => {}
-                // Leave the acks unconfirmed, so that the clients retry.
-                Err(e) => {
-                    self.warn_unsaved(&e);
-                    let mut state = self.state.lock();
-                    state.core.change();
-                    self.after_change(&mut state);
-                    if state.unsent.is_empty() {
-                        state.saving = false;
-                        return;
-                    }
-                }
-            }
-        }
-    }
-
-    /// Confirms acknowledgements that are saved now.
-    fn confirm(&self, replies: &[KeptReply]) {
-        let Some(account) = self.stream.upgrade().and_then(|stream| stream.account.upgrade())
-        else {
-            return;
-        };
-        if !replies.is_empty() {
-            self.publish(|posts| {
-                replies.iter().for_each(|to| posts.post_unmapped(&answer(&account.account, to)));
-            });
-        }
-    }
-
-    pub(super) fn warn_unsaved(&self, error: &StoreError) {
-        let consumer = self.label();
-        self.warn(format_args!("Consumer '{consumer}' is not written: {error}"));
-    }
-}
-
-impl consumer_syncs::Owner for Consumer {
-    fn with_store(&self, work: &mut dyn FnMut(&mut FileConsumerStore) -> Result<(), StoreError>) {
-        let mut kept = self.kept.lock();
-        // The folder of one that has stopped may be its successor's by now.
-        if let Some(kept) = kept.as_mut().filter(|_| !self.state.lock().closed)
-            && let Err(e) = work(kept)
-        {
-            self.warn_unsaved(&e);
-        }
-    }
+pub(super) fn delete(
+    account: &AccountContext,
+    kept: &mut FileConsumerStore,
+) -> Result<(), StoreError> {
+    kept.delete()?;
+    kept.redo().inspect(|redo| account.note_logged(redo.position()));
+    account.ctx.consumer_syncs.add_deleted(kept);
+    Ok(())
 }

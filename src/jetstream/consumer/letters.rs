@@ -167,9 +167,6 @@ impl Consumer {
         for reply in state.core.take_answerable() {
             confirm(state, &self.account, reply, posts);
         }
-        if !state.confirm.is_empty() {
-            self.save_soon(state);
-        }
         if !state.core.has_letters() {
             state.letter_inbox = None;
         }

@@ -14,7 +14,7 @@
 //! | `letters.rs` | dead letters as messages, and the answers to them |
 //! | `revived.rs` | the headers of a letter's message, for a replay |
 //! | `timers.rs` | timers, and interest in the deliver subject |
-//! | `keep.rs` | its state on disk |
+//! | `keep.rs`, `save.rs` | its files; saving its state |
 //! | `info.rs` | the answer to `CONSUMER.INFO` |
 //! | `figures.rs` | its numbers in `/metrics` |
 //! | `events.rs` | advisories and metrics |
@@ -43,6 +43,7 @@ mod outlet;
 mod replica;
 mod reset;
 mod revived;
+mod save;
 mod timers;
 mod turn;
 
@@ -157,13 +158,15 @@ struct State {
     removal_at: Mono,
     /// When to save the state, if it has changed.
     save_at: Option<Mono>,
-    /// A task is writing the state.
+    /// A blocking job waits to save the state.
     saving: bool,
+    /// The turns in a row whose deliveries wait for a sync.
+    parked_turns: u8,
     /// The state is kept in memory only.
     volatile: bool,
     /// Reply subjects of acks to confirm once the state is on disk.
     confirm: LazyBox<Vec<KeptReply>>,
-    /// Messages to send and to remove once the state is on disk.
+    /// Messages to send once the state is on disk.
     unsent: LazyBox<Posts>,
     /// The percentage of acks sampled for metrics.
     sampled: u64,
@@ -241,7 +244,7 @@ impl Consumer {
         if keep::is_volatile(stream, &info.config)
             && let Some(mut kept) = kept.take()
         {
-            keep::delete(&stream.ctx, &mut kept).map_err(|e| e.to_string())?;
+            keep::delete(&account, &mut kept).map_err(|e| e.to_string())?;
         }
         let FileConsumerInfo { created, name, config } = info;
         let (ctx, config) = (stream.ctx.clone(), Arc::new(config));
@@ -267,6 +270,7 @@ impl Consumer {
             removal_at: Mono(0),
             save_at: None,
             saving: false,
+            parked_turns: 0,
             volatile: kept.is_none(),
             confirm: LazyBox::default(),
             unsent: LazyBox::default(),
@@ -334,7 +338,7 @@ impl Consumer {
         let _role = replica.as_ref().map(|replica| replica.hold_role());
         if let Some(kept) = &mut *self.kept.lock() {
             kept.update_config(&config).map_err(errors::consumer_store_failed)?;
-            self.sync_later(kept);
+            self.note_saved(kept);
         }
         let now = self.now();
         let (old, config) = (self.config(), Arc::new(config));
@@ -496,9 +500,11 @@ impl Consumer {
             replica.leave(true);
         }
         self.close();
-        match self.kept.lock().take() {
-            Some(mut kept) => {
-                keep::delete(&self.ctx, &mut kept).map_err(errors::stream_general_error)
+        let account = self.stream.upgrade().and_then(|stream| stream.account.upgrade());
+        let kept = self.kept.lock().take();
+        match kept.zip(account) {
+            Some((mut kept, account)) => {
+                keep::delete(&account, &mut kept).map_err(errors::stream_general_error)
             }
             None => Ok(()),
         }

@@ -81,7 +81,7 @@ impl Timed for Consumer {
             self.watch_interest(&mut state);
             let goes_on = state.paused && !self.pauses(&state);
             if state.save_at.is_some_and(|at| at <= now) {
-                self.save_soon(&mut state);
+                self.save_soon(posts);
             }
             if self.is_abandoned(&mut state, posts) {
                 return self.remove_soon(&mut state, now);

@@ -25,7 +25,7 @@ const UNREAD: usize = 256 * 1024;
 #[derive(Debug)]
 pub struct Steps {
     woken: Arc<Step>,
-    delivered: Arc<Step>,
+    pub(super) delivered: Arc<Step>,
 }
 
 /// A callback that runs the consumer.
@@ -163,7 +163,7 @@ impl Consumer {
                 StopReason::CaughtUp | StopReason::AckPending | StopReason::Unsynced
             );
             if rest == StopReason::Unsynced {
-                messages.readers.wake_after_sync(self.id);
+                stream.wake_after_sync(&mut messages, self.id);
             }
             if (watches || sleeps) && !state.listed {
                 state.listed = true;
@@ -185,41 +185,46 @@ impl Consumer {
         if posted || has_more {
             state.busy = true;
             state.again = has_more;
-            posts.later(self.steps.delivered.clone());
+            let is_counted = state.core.acknowledges() || state.core.num_keys().is_some();
+            match posted && is_counted && !state.volatile {
+                true => self.send_after_save(state, mark, posts),
+                false => posts.later(self.steps.delivered.clone()),
+            }
         }
         if has_letters {
             self.answer_terms(state, posts);
         }
         self.report_done(&stream, state, posts);
         self.replicate(state, mark, has_letters, posts);
-        if posted && !state.volatile && state.core.num_keys().is_some() {
-            self.send_after_save(state, mark, posts);
-        }
         self.after_change(state);
     }
 
-    /// Reports finished messages to the stream, if its retention needs them.
+    /// Reports finished messages to the stream, and has the waiting acknowledgements confirmed.
     pub(super) fn report_done(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         state: &mut State,
         posts: &mut Posts,
     ) {
+        // The thread that confirms an ack removes its message first.
+        match state.confirm.is_empty() {
+            true => self.take_done(stream, state).into_iter().for_each(|done| posts.later(done)),
+            false => self.save_soon(posts),
+        }
+    }
+
+    /// The work that removes the finished messages, if the stream's retention needs that.
+    pub(super) fn take_done(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        state: &mut State,
+    ) -> Option<Arc<retention::Done>> {
         let mut done = state.core.take_done();
         if let Some(recovered) = state.recovered_seq {
             // An ack from before a power cut must not remove the new message of its sequence.
             done.retain(|seq| *seq > recovered || !stream.may_be_new(*seq));
         }
-        if done.is_empty() {
-            return;
-        }
-        let done = Arc::new(retention::Done::new(stream, self, done));
-        if state.confirm.is_empty() {
-            return posts.later(done);
-        }
-        // The thread that confirms an ack removes its message first, so that its client finds room.
-        state.unsent.later(done);
-        self.save_soon(state);
+        (!done.is_empty()).then(|| Arc::new(retention::Done::new(stream, self, done)))
     }
 
     /// Hands the next turn to a task, which first waits for the client that is `behind` to read its

@@ -1,4 +1,4 @@
-//! Writes and syncs the log: before each ack with `sync_interval: always`, otherwise periodically.
+//! Writes and syncs the log: before each ack, or periodically if `sync_interval` names a time.
 //!
 //! No thread waits for a sync of the shared log. The messages that follow a vote are held until it
 //! has ended.
@@ -8,6 +8,7 @@ use super::{Group, SharedLogs, State};
 use crate::base::Mono;
 use crate::base::disk::DiskUse;
 use crate::broker::{Posts, Work};
+use crate::jetstream::common::log::{Output, Sender};
 use crate::raft::core::Position;
 use crate::raft::log::LogError;
 use crate::store::commit::{CommitError, CommitHandle, Syncable};
@@ -25,6 +26,8 @@ pub enum Syncs {
 /// What a sync of the shared log covers.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncRequest {
+    /// The position in that log.
+    position: u64,
     /// The group's count of requests.
     number: u64,
     last: Position,
@@ -97,6 +100,23 @@ impl Work for Flusher {
     }
 }
 
+/// Tells a group that a sync of the shared log has ended.
+struct Synced(Weak<Group>);
+
+impl Work for Synced {
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        let Some(group) = self.0.upgrade() else { return };
+        let synced = group.ctx.log.wal().map_or(0, |wal| wal.synced());
+        group.drive(posts, |state, now| {
+            // Only the newest counts, so that the group answers all its entries at once.
+            let count = state.awaited.partition_point(|request| request.position <= synced);
+            let Some(request) = state.awaited.drain(..count).next_back() else { return };
+            state.syncs_ended = state.syncs_ended.max(request.number);
+            state.core.persisted(now, request.last.term, request.last.index);
+        });
+    }
+}
+
 impl State {
     /// Where the next message goes.
     pub(super) fn out(&mut self) -> &mut Posts {
@@ -128,18 +148,25 @@ impl Group {
     /// The log must have all entries of the core.
     pub(super) fn request_sync(&self, state: &mut State) {
         state.syncs_requested += 1;
-        let request = SyncRequest { number: state.syncs_requested, last: state.core.last() };
-        match &self.syncs {
-            Syncs::Own(syncs) => syncs.request(request.number),
-            Syncs::Shared(logs) => logs.request_sync(Some((self.dispatcher.group(), request))),
-        }
-    }
-
-    /// A sync of the shared log has ended.
-    pub(super) fn synced(&self, request: SyncRequest, posts: &mut Posts) {
-        self.drive(posts, |state, now| {
-            state.syncs_ended = state.syncs_ended.max(request.number);
-            state.core.persisted(now, request.last.term, request.last.index);
+        let (number, last) = (state.syncs_requested, state.core.last());
+        let position = match &self.syncs {
+            Syncs::Own(syncs) => return syncs.request(number),
+            Syncs::Shared(logs) => logs.wal.position(),
+        };
+        state.awaited.push(SyncRequest { position, number, last });
+        let mut posts = Posts::default();
+        posts.later(Arc::new(Synced(self.dispatcher.group())));
+        let (sender, by) = (
+            Sender::Groups(self.ctx.hub.seed.hash(self.account.as_bytes())),
+            self.endpoint().clone(),
+        );
+        self.ctx.send_after_sync(Output {
+            position,
+            sender,
+            by,
+            posts,
+            acks: Default::default(),
+            held: None,
         });
     }
 

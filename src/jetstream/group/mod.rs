@@ -12,7 +12,7 @@
 //! | `extensions.rs` | whether the leader runs the extensions |
 //! | `setup.rs` | how a group begins |
 //! | `log.rs` | a member's log, in a folder or in the shared log |
-//! | `shared_logs.rs` | the log that all groups share |
+//! | `shared_logs.rs` | the part of all groups in the server's log |
 //! | `open.rs` | opening or creating the log |
 //! | `actions.rs` | executing the core's actions |
 //! | `input.rs` | the group's subjects and incoming messages |
@@ -126,7 +126,7 @@ use crate::raft::wire::{AppendEntryResponse, Batch, PeerId};
 use crate::store::file::{layout, spelling};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use durability::{Syncer, Syncs};
+use durability::{SyncRequest, Syncer, Syncs};
 use input::{Input, Subjects};
 use log::GroupLog;
 use mailbox::Mailbox;
@@ -213,6 +213,8 @@ struct State {
     syncs_requested: u64,
     /// The last of them that a sync of the shared log has covered.
     syncs_ended: u64,
+    /// The later ones.
+    awaited: Vec<SyncRequest>,
     /// Messages that wait for such a sync, with the number of its request.
     held: Vec<(u64, Posts)>,
     /// When this member, as the leader, appended the entries that are not committed yet.
@@ -350,6 +352,7 @@ impl Group {
                     syncing: (0, 0),
                     syncs_requested: 0,
                     syncs_ended: 0,
+                    awaited: Vec::new(),
                     held: Vec::new(),
                     uncommitted: Underway::default(),
                     sync_at: None,
@@ -476,8 +479,11 @@ impl Group {
         self.ctx.hub.log.error(format_args!("RAFT [{}] Critical write error: {error}", self.name));
         self.shut_down(state);
         // Without its meta member, the server would go on serving streams that the cluster deletes.
-        if let Some(error) = error.io().filter(|it| self.name == META || concerns_all_streams(it)) {
-            self.ctx.disk_failed(&self.name, self.endpoint(), error);
+        let is_shared = self.ctx.log.wal().is_some_and(|wal| wal.is_failing());
+        let concerns_all =
+            |error: &&_| is_shared || self.name == META || concerns_all_streams(error);
+        if let Some(error) = error.io().filter(concerns_all) {
+            self.ctx.disk_failed(&self.name, error);
         }
     }
 

@@ -1,9 +1,8 @@
 //! Opens the log of a group, or creates it.
 
 use super::log::GroupLog;
-use super::shared_logs::with_layout;
 use super::{Group, GroupSetup, Node};
-use crate::base::host::boot_id;
+use crate::base::host::cache_id;
 use crate::jetstream::context::Context;
 use crate::model::{FileStreamInfo, StreamConfig, Time};
 use crate::raft::core::Core;
@@ -34,7 +33,7 @@ pub fn open(
         keys: ctx.keys(&setup.name),
         block_len_max: Some(BLOCK_LEN),
         always_synced,
-        boot: boot_id(&ctx.hub.env),
+        boot: cache_id(&ctx.hub.env, &ctx.dir),
     };
     let existed = ctx.hub.env.fs().metadata(&Group::dir(ctx, &setup.name)).is_ok();
     let opened = open_folder(ctx, &options, setup, existed)?;
@@ -53,7 +52,7 @@ fn open_folder(
             Err(error) if error.is_damage() => error,
             opened => return opened,
         };
-        let kept = with_layout(ctx, |layout| layout.place_aside(&setup.name))?;
+        let kept = ctx.with_layout(|layout| layout.place_aside(&setup.name))?;
         env.fs().rename(&dir, &kept).map_err(FileError::io(&kept))?;
         let (name, kept) = (&setup.name, kept.display());
         ctx.hub.log.warn(format_args!("RAFT [{name}] {error}; the log is kept in {kept}"));

@@ -133,6 +133,7 @@ impl Cluster {
             ..GroupSetup::default()
         };
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
+        self.ctx.with_layout(|layout| layout.end_log_without_groups())?;
         self.assets.mark_for_adoption();
         self.node.open_logs()?;
         let group = Group::start(&self.node, setup, owner)?;

@@ -18,6 +18,8 @@ pub struct Offline {
     pub reason: String,
     /// Its consumers that cannot run here either, and why.
     pub consumers: SortedMap<String, String>,
+    /// Whether the disk is the reason, and not a configuration for a newer server.
+    pub is_failed: bool,
 }
 
 impl Offline {
@@ -56,7 +58,7 @@ impl Offline {
     ) -> Option<Self> {
         let stopped = |name: &String| format!("stopped - unsupported consumer {name:?}");
         let reason = own.or_else(|| consumers.keys().next().map(stopped))?;
-        Some(Self { config, reason, consumers })
+        Some(Self { config, reason, consumers, is_failed: false })
     }
 }
 

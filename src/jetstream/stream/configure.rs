@@ -23,6 +23,7 @@ pub(in crate::jetstream) fn remove_folder(ctx: &Context, dir: &Path) -> io::Resu
     let leftover = dir.with_file_name(format!(".deleted.{}", ctx.now_ns()));
     fs.rename(dir, &leftover)?;
     dir.parent().map_or(Ok(()), |parent| fs.sync_dir(parent))?;
+    ctx.log.forget(dir)?;
     fs.remove_dir_all(&leftover)
 }
 

@@ -175,8 +175,8 @@ impl Stream {
 
     fn delete_consumer_folder(&self, name: &str) -> Result<(), ApiError> {
         let dir = self.consumer_dir(name).ok_or(errors::CONSUMER_NOT_FOUND)?;
-        let (fs, durable) = (self.ctx.hub.env.fs(), self.ctx.options.load().sync_always);
-        consumer_store::delete_folder(fs, &dir, name, durable).map_err(errors::stream_general_error)
+        consumer_store::delete_folder(self.ctx.hub.env.fs(), &dir)
+            .map_err(errors::stream_general_error)
     }
 
     /// Stops keeping messages for a consumer that could not be opened. Returns whether it was the

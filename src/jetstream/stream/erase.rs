@@ -30,15 +30,22 @@ impl Stream {
         seq: u64,
         erase: bool,
     ) -> Result<bool, StoreError> {
-        self.change(|store| match seq {
-            _ if seq < store.fast_state().first_seq.max(1) => {
-                self.out_of_range(StoreError::NotFound)
-            }
-            _ if seq > store.last_seq() => self.out_of_range(StoreError::Eof),
-            _ if erase => store.erase(seq),
-            _ => store.remove(seq),
-        })
-        .await
+        let deleted = self
+            .change(|store| match seq {
+                _ if seq < store.fast_state().first_seq.max(1) => {
+                    self.out_of_range(StoreError::NotFound)
+                }
+                _ if seq > store.last_seq() => self.out_of_range(StoreError::Eof),
+                _ if erase => store.erase(seq),
+                _ => store.remove(seq),
+            })
+            .await;
+        self.ctx
+            .log
+            .wal()
+            .filter(|_| erase && matches!(deleted, Ok(true)))
+            .inspect(|wal| wal.erase_removed());
+        deleted
     }
 
     /// The outcome of deleting a sequence outside the stream's range.

@@ -1,4 +1,4 @@
-//! The guard of a stream's lock. Dropping it updates the account's storage usage.
+//! The guard of a stream's lock. Dropping it updates the account's storage usage, and notes the last write.
 
 use super::{State, Stream};
 use crate::base::lock::Guard;
@@ -74,6 +74,11 @@ impl DerefMut for Locked<'_> {
 
 impl Drop for Locked<'_> {
     fn drop(&mut self) {
+        let logged = self.state.store.redo().map_or(0, |redo| redo.position());
+        if logged > self.stream.logged.load(Ordering::Relaxed) {
+            self.stream.logged.store(logged, Ordering::Release);
+            self.stream.account.upgrade().inspect(|account| account.note_logged(logged));
+        }
         let before = self.stream.counted.load(Ordering::Relaxed);
         if before != GONE {
             let now = self.state.store.get().bytes();

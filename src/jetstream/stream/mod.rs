@@ -24,7 +24,7 @@
 //! One lock guards all changes of the messages. Acknowledgements, deliveries and advisories are
 //! collected under it and sent after it is released.
 //!
-//! Unless `sync_interval` is set, a stream without a Raft group is synced a second after a write.
+//! The server's log makes its writes durable: as entries of its Raft group, or else as they are.
 
 pub mod account;
 pub(in crate::jetstream) mod configure;
@@ -61,6 +61,7 @@ use crate::jetstream::events::Action;
 use crate::jetstream::group::Group;
 use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::commit::CommitHandle;
+use crate::store::stream::StoreError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use consumers::Attached;
 use ingest::{Inbox, IngestState, Syncer};
@@ -99,6 +100,10 @@ pub struct Stream {
     syncs: OnceLock<CommitHandle>,
     /// See [`Stream::write_error`].
     write_error: OnceLock<String>,
+    /// Whether opening the stream again may end that error.
+    is_disk_error: AtomicBool,
+    /// The position of its last write in the server's log.
+    logged: AtomicU64,
     /// The first consumer that has failed an assertion. Health checks must not wait for `consumers`.
     pub aborted_consumer: OnceLock<String>,
     /// The bytes currently charged to the account.
@@ -128,10 +133,11 @@ impl Stream {
         mut store: Store,
     ) -> Arc<Self> {
         let config = Arc::new(config);
+        let is_logged = store.begin_logging(&account.ctx);
         let ingest = IngestState::new(account, config.clone(), store.get_mut());
         let syncs = matches!(store, Store::File(_));
         let removals = Removals::new(store.get());
-        let state = State { store, readers: Readers::default(), removals, ingest };
+        let state = State { store, readers: Readers::new(account.ctx.log.wal()), removals, ingest };
         let stream = Arc::new(Self {
             ctx: account.ctx.clone(),
             account: Arc::downgrade(account),
@@ -143,6 +149,8 @@ impl Stream {
             consumers: Mutex::new(Rank::Consumers, Attached::default()),
             keeps_all: AtomicBool::new(false),
             write_error: OnceLock::new(),
+            is_disk_error: AtomicBool::new(false),
+            logged: AtomicU64::new(0),
             aborted_consumer: OnceLock::new(),
             unopened: Mutex::new(Rank::Leaf, Vec::new()),
             endpoint: OnceLock::new(),
@@ -162,6 +170,9 @@ impl Stream {
         stream.ctx.reservations.change(Some(&config), None);
         // Dropping the guard adds the stored bytes to the account's usage.
         drop(stream.lock());
+        if let Err(StoreError::Io(error)) = is_logged {
+            stream.write_failed(&error);
+        }
         // A clustered stream starts when it becomes the leader.
         if !account.ctx.is_clustered() {
             stream.start_ingest();
@@ -287,7 +298,7 @@ impl Stream {
         self.forget_usage();
         let mut state = self.lock();
         state.ingest.close();
-        state.store.delete().map_err(errors::stream_delete)
+        state.store.delete(&self.ctx).map_err(errors::stream_delete)
     }
 
     /// Removes a consumer. Blocks.

@@ -12,6 +12,8 @@ use crate::broker::{Posts, Work};
 use crate::jetstream::plan::consumer_config::filters_or_all;
 use crate::model::ConsumerConfig;
 use crate::store::stream::StreamStore;
+use crate::store::wal::Wal;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Up to this many sleepers are all woken, which is cheaper than looking up the subjects of a
@@ -32,9 +34,13 @@ pub struct Readers {
     change: Change,
     /// The store's epoch when the index has seen its messages.
     epoch: u64,
-    /// With `sync_interval: always`, the last durable sequence while later ones wait for their sync.
-    /// A power cut could take those, and their readers would skip the messages that reuse them.
-    durable_seq: Option<u64>,
+    /// The server's log.
+    wal: Option<Arc<Wal>>,
+    /// The position in that log of each change that may not be durable yet, and the last sequence before it.
+    /// A power cut could take the later messages, and their readers would skip those that reuse the sequences.
+    unsynced: VecDeque<(u64, u64)>,
+    /// The position of the last change that did more than store messages.
+    removed_at: u64,
     /// Sleepers that have stopped there.
     await_sync: SortedSet<u64>,
 }
@@ -54,6 +60,11 @@ struct Change {
 }
 
 impl Readers {
+    /// No consumers, on a server with this log.
+    pub(super) fn new(wal: Option<&Arc<Wal>>) -> Self {
+        Self { wal: wal.cloned(), ..Self::default() }
+    }
+
     /// An id for a new consumer.
     pub fn next_id(&mut self) -> u64 {
         self.last_id += 1;
@@ -121,26 +132,41 @@ impl Readers {
         (self.epoch == store.epoch()).then_some(&self.by_filter)
     }
 
+    fn synced_position(&self) -> u64 {
+        self.wal.as_ref().map_or(u64::MAX, |wal| wal.synced())
+    }
+
     /// The last sequence that consumers may deliver.
     pub fn durable_seq(&self) -> u64 {
-        self.durable_seq.unwrap_or(u64::MAX)
+        let synced = self.synced_position();
+        let first = self.unsynced.partition_point(|(position, _)| *position <= synced);
+        self.unsynced.get(first).map_or(u64::MAX, |(_, last_seq)| *last_seq)
     }
 
-    /// Has the next sync wake a sleeper, too.
-    pub fn wake_after_sync(&mut self, id: u64) {
-        self.await_sync.insert(id);
+    /// Whether a search that has found this message would find it after a power cut, too.
+    pub fn is_durable(&self, seq: u64) -> bool {
+        seq <= self.durable_seq() && self.removed_at <= self.synced_position()
     }
 
-    /// Keeps the messages of the change that has just ended from consumers, until they are synced.
-    pub(super) fn hold_back(&mut self) {
-        self.durable_seq.get_or_insert(self.change.last_seq);
+    /// Has [`Readers::synced`] wake a sleeper, too. Returns whether it is the first.
+    pub(super) fn wake_after_sync(&mut self, id: u64) -> bool {
+        self.await_sync.insert(id) && self.await_sync.len() == 1
     }
 
-    /// Reports a sync, with the last durable sequence if later ones still wait. Returns whom to wake.
-    pub(super) fn synced(&mut self, durable_seq: Option<u64>) -> Vec<Arc<dyn Work>> {
-        self.durable_seq = self.durable_seq.and(durable_seq);
+    /// Keeps the change that has just ended from readers, until the log is durable up to `position`.
+    pub(super) fn hold_back(&mut self, position: u64, store: &dyn StreamStore) {
+        let synced = self.synced_position();
+        while self.unsynced.pop_front_if(|(position, _)| *position <= synced).is_some() {}
+        match store.last_seq() > self.change.last_seq {
+            true => self.unsynced.push_back((position, self.change.last_seq)),
+            false => self.removed_at = position,
+        }
+    }
+
+    /// Wakes the sleepers that have waited for a sync.
+    pub(super) fn synced(&mut self, posts: &mut Posts) {
         let waiting = std::mem::take(&mut self.await_sync);
-        waiting.iter().filter_map(|id| self.asleep.remove(id)).collect()
+        waiting.iter().filter_map(|id| self.asleep.remove(id)).for_each(|wake| posts.later(wake));
     }
 
     /// Wakes all sleepers.

@@ -6,6 +6,7 @@ use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
 use crate::store::file::store::{FileStore, OpenError, Opened, Options};
 use crate::store::memory::MemoryStore;
 use crate::store::message;
+use crate::store::redo::Redo;
 use crate::store::stream::{Filter, NewMessage, StoreError, StoredMessage, StreamStore};
 use std::fmt;
 use std::path::Path;
@@ -73,6 +74,8 @@ impl Store {
         dir: &Path,
     ) -> Result<(Self, StreamConfig, Time), OpenError> {
         let ctx = &account.ctx;
+        // A stream that could not sync its files when it stopped has left its records.
+        ctx.log.redo().map(|log| log.replay(dir)).transpose()?;
         let options = Options { keys: ctx.keys(&account.account.name), block_len_max: None };
         let opened = FileStore::open_with(&ctx.hub.env, dir, options, ctx.now_ns(), &|found| {
             super::replica::mark_holes(ctx, dir, found)
@@ -81,19 +84,31 @@ impl Store {
         Ok((Self::opened(ctx, opened), config, created))
     }
 
-    /// Logs the damage that recovery found, and syncs its messages if acks promise that.
-    fn opened(ctx: &Context, mut opened: Opened) -> Self {
+    /// Logs the damage that recovery found.
+    fn opened(ctx: &Context, opened: Opened) -> Self {
         let name = opened.store.config().name.clone();
         for fix in &opened.fixes {
             ctx.hub.log.warn(format_args!("Stream '{name}' has damage in {fix}"));
         }
-        // A publisher's retry is acknowledged as a duplicate, without a write or a sync of its own.
-        if ctx.options.load().sync_always
-            && let Err(e) = opened.store.sync_recovered()
-        {
-            ctx.hub.log.error(format_args!("Stream '{name}' cannot be synced: {e}"));
-        }
         Self::file(opened.store)
+    }
+
+    /// Has the server's log make its writes durable, after a sync of what a killed process has written: a
+    /// publisher's retry is acknowledged as a duplicate, without a write or a sync of its own. Blocks.
+    pub(super) fn begin_logging(&mut self, ctx: &Context) -> Result<(), StoreError> {
+        match (self, ctx.log.redo()) {
+            (Self::File(store), None) if ctx.options.load().sync_always => store.sync_recovered(),
+            (Self::File(store), log @ Some(_)) => store.use_log(log),
+            _ => Ok(()),
+        }
+    }
+
+    /// Its records in the server's log.
+    pub(super) fn redo(&self) -> Option<&Redo> {
+        match self {
+            Self::File(store) => store.redo(),
+            Self::Memory(_) => None,
+        }
     }
 
     fn file(mut store: FileStore) -> Self {
@@ -170,10 +185,13 @@ impl Store {
         }
     }
 
-    /// Deletes the store with all its data. Blocks.
-    pub(in crate::jetstream) fn delete(&mut self) -> Result<(), StoreError> {
+    /// Deletes the store with all its data, and its folder's records in the server's log. Blocks.
+    pub(in crate::jetstream) fn delete(&mut self, ctx: &Context) -> Result<(), StoreError> {
         match self {
-            Self::File(store) => store.delete(),
+            Self::File(store) => {
+                let dir = store.dir().to_owned();
+                store.delete().and_then(|()| Ok(ctx.log.forget(&dir)?))
+            }
             Self::Memory(store) => store.delete(),
         }
     }

@@ -4,6 +4,7 @@ use super::Stream;
 use crate::jetstream::context::concerns_all_streams;
 use crate::jetstream::group::Transition;
 use std::io;
+use std::sync::atomic::Ordering;
 
 impl Stream {
     /// The error after which this stream stores nothing until it is opened again.
@@ -28,15 +29,31 @@ impl Stream {
         self.ctx.tasks.spawn_blocking(move || _ = replica.lifecycle().apply(Transition::Fail));
     }
 
+    /// Whether the disk has stopped this stream, so that it should be opened again.
+    pub(in crate::jetstream) fn has_disk_error(&self) -> bool {
+        self.is_disk_error.load(Ordering::Acquire)
+    }
+
+    /// Stops this stream after an error of the disk, until it is opened again.
+    #[cold]
+    pub(super) fn write_failed(&self, error: &io::Error) {
+        let is_first = self.write_error().is_none();
+        self.stop_after(error);
+        if is_first && !concerns_all_streams(error) {
+            self.is_disk_error.store(true, Ordering::Release);
+            self.ctx.stream_failed.notify_one();
+        }
+    }
+
     /// Stops this stream, and this server's member of its group. Other streams go on, unless the
     /// error concerns the whole disk.
     #[cold]
-    pub(super) fn write_failed(&self, error: &io::Error) {
+    pub(super) fn stop_after(&self, error: &io::Error) {
         if self.write_error.set(error.to_string()).is_err() {
             return;
         }
         if concerns_all_streams(error) {
-            return self.ctx.disk_failed(&self.name, self.endpoint(), error);
+            return self.ctx.disk_failed(&self.name, error);
         }
         let Some(account) = self.account.upgrade() else { return };
         self.ctx.hub.log.error(format_args!(

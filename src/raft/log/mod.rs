@@ -64,7 +64,7 @@ pub struct Options {
     pub block_len_max: Option<u64>,
     /// Whether entries are synced before they are acknowledged.
     pub always_synced: bool,
-    /// The machine's current boot id ([`crate::base::host::boot_id`]).
+    /// Identifies the cache that unsynced writes go to ([`crate::base::host::cache_id`]).
     pub boot: Option<[u8; 16]>,
 }
 

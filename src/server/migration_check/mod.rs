@@ -16,7 +16,8 @@ const USAGE: &str = "\
 Usage: nats-server migration-check [URL] FLAGS...
 
 Lists what would differ if this server replaced a running one of upstream's, and what to do about it.
-It changes nothing. Run it for each server, in that server's folder and environment.
+It changes nothing, but for a small file that it syncs in the store and removes again.
+Run it for each server, in that server's folder and environment.
 
 FLAGS are those that the server was started with, such as -c nats.conf. URL is its monitoring port, if
 that is not where the flags say: 8222, 10.0.0.5:8222 or https://10.0.0.5:8222/base.

@@ -12,7 +12,7 @@ use crate::jetstream::plan::bounds;
 use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions, StreamExtensions};
 use crate::model::{ConsumerConfig, DiscardPolicy, RetentionPolicy, StorageType, StreamConfig};
 use crate::server::health::Question;
-use crate::server::store_dir;
+use crate::server::{store_dir, sync_time};
 use crate::tls;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -70,6 +70,7 @@ struct JetStreamVarz {
 #[serde(default)]
 struct JetStreamConfig {
     store_dir: PathBuf,
+    sync_always: bool,
 }
 
 /// The meta group, or that of a stream.
@@ -152,6 +153,7 @@ pub(super) async fn examine(
     releases(&varz, release, findings);
     if let Some(options) = options {
         same_settings(env, &varz, options, findings);
+        syncs(env, &varz, options, findings);
     }
     if let Err(problem) = port.about("healthz").answer(env, PATIENCE, DOCUMENT_MAX).await {
         findings.stop(format!("the server is not healthy: {problem}"), ALL_HEALTHY);
@@ -218,13 +220,35 @@ fn same_settings(env: &Env, varz: &Varz, options: &Options, findings: &mut Findi
         );
     } else if options.port > 0 && options.port != varz.port {
         findings.stop(format!("the server's port is {}, not {}", varz.port, options.port), ADVICE);
-    } else if let Some(JetStreamConfig { store_dir: used }) = &varz.jetstream.config
+    } else if let Some(JetStreamConfig { store_dir: used, .. }) = &varz.jetstream.config
         && (!used.ends_with(store.strip_prefix(".").unwrap_or(&store))
             || env.fs().metadata(&store).is_err())
     {
         let used = used.display();
         findings
             .stop(format!("the server's store is {used}; these flags do not lead there"), ADVICE);
+    }
+}
+
+/// What this server's syncs cost, if the running one has none.
+fn syncs(env: &Env, varz: &Varz, options: &Options, findings: &mut Findings) {
+    let is_lazy = varz.jetstream.config.as_ref().is_some_and(|it| !it.sync_always);
+    if !is_lazy || !options.jetstream.sync_always {
+        return;
+    }
+    let price = match sync_time::measure(env, &store_dir::locate(env, &options.store_dir)) {
+        Ok(time) => sync_time::price(time),
+        Err(e) => format!("could not be timed: {e}"),
+    };
+    findings.differs(
+        format!("messages are synced before they are acknowledged. A sync of this store {price}"),
+        sync_time::WAYS_OUT,
+    );
+    if varz.jetstream.meta.is_some() {
+        findings.differs(
+            "a group promises only what its members of upstream's sync, so a power cut can still take its messages",
+            "Replace all servers, or give upstream's sync_interval: always meanwhile.",
+        );
     }
 }
 

@@ -109,12 +109,6 @@ fn jetstream(options: &Options, findings: &mut Findings) {
     if !jetstream.enabled {
         return;
     }
-    if !jetstream.has_sync_interval {
-        findings.differs(
-            "messages are synced after a second instead of two minutes, so the disk has more to do",
-            "Set sync_interval: \"2m\" to keep upstream's interval, and its risk at a power cut.",
-        );
-    }
     if jetstream.max_memory < 0 {
         findings.differs(
             "streams in memory get at most three quarters of a container's memory limit",

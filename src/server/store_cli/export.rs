@@ -1,10 +1,10 @@
-//! `store export`: gives each Raft group its folder again, after a server with a shared log was killed.
+//! `store export`: gives a store upstream's layout again, after a kill or a power cut.
 
 use super::find::system_accounts;
 use super::{Args, Keys, SOUND, unwritable};
 use crate::base::Env;
 use crate::base::fs::{Sharing, reason};
-use crate::base::host::boot_id;
+use crate::base::host::cache_id;
 use crate::raft::log::{Layout, LogError};
 use crate::store::file::files::FileError;
 use std::io::{self, Write};
@@ -25,8 +25,9 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
     for dir in system_accounts(fs, &store).map_err(problem)? {
         let layout = Layout {
             env,
+            store: &store,
             dir,
-            boot: boot_id(env),
+            boot: cache_id(env, &store),
             keys: &|owner| keys.ring(owner).map(Arc::new),
             warn: &|text| env.print_error(&format!("nats-server: {text}\n")),
         };

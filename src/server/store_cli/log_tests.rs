@@ -36,13 +36,15 @@ fn a_consumers_state_and_journal_are_checked() {
     let env = machine("stopped", &[]);
     let stream_dir = &files(&env, "/data/jetstream/$G/streams")[0];
     let (fs, entropy) = (env.shared_fs(), Box::new(|_: &mut [u8]| {}));
-    let place = Place { fs, stream_dir, keys: None, entropy, durable: false };
+    let log = crate::store::redo::tests::start_in(&env).unwrap();
+    let place = Place { fs, stream_dir, keys: None, entropy, log: Some(&log) };
     let info = FileConsumerInfo { name: "NEW".into(), ..Default::default() };
     let mut consumer = FileConsumerStore::open(place, &info).unwrap();
     for seq in 1..5 {
         let delivered = SequencePair { consumer_seq: seq, stream_seq: seq };
         consumer.save(&ConsumerState { delivered, ..Default::default() }).unwrap();
     }
+    log.replay(stream_dir).unwrap();
     for file in ["o.dat", "o.log"] {
         finds_damage_in(&env, &stream_dir.join("obs/NEW").join(file), file);
     }
@@ -57,9 +59,16 @@ fn raft_logs_are_checked_in_both_layouts() {
     finds_damage_in(&env, &group.join("trust.idx"), "trust.idx");
     finds_damage_in(&env, &group.join("meta.inf"), "_meta_");
 
-    let layout =
-        Layout { env: &env, dir: SYSTEM.into(), boot: None, keys: &|_| None, warn: &|_| {} };
-    let wal = layout.open_shared(true).unwrap();
+    let layout = Layout {
+        env: &env,
+        store: Path::new("/data/jetstream"),
+        dir: SYSTEM.into(),
+        boot: None,
+        keys: &|_| None,
+        warn: &|_| {},
+    };
+    // No zeros follow the records of such a log.
+    let wal = layout.open_shared(false).unwrap();
     wal.append(wal.find("_meta_").unwrap(), 1, &[7; 10_000]).unwrap();
     wal.close().unwrap();
     layout.tidy_up().unwrap();

@@ -4,7 +4,7 @@ use super::check::{PAUSE, QUIET_NS, file_status, has_changed};
 use super::{DAMAGED, Keys, SOUND, UNREADABLE};
 use crate::base::Env;
 use crate::base::fs::copy_tree;
-use crate::base::host::boot_id;
+use crate::base::host::cache_id;
 use crate::model::StorageType;
 use crate::raft::log::{self, BLOCK_LEN, Finding, Log};
 use crate::store::file::files::FileError;
@@ -57,7 +57,7 @@ pub(super) fn check(env: &Env, keys: &Keys, account: &Path) -> Vec<CheckedLog> {
             keys: keys.ring(SHARED_LOG).map(Arc::new),
             segment_len: SEGMENT_LEN,
             always_synced: false,
-            boot: boot_id(env),
+            boot: cache_id(env, account),
         };
         let look = || CheckedLog::new(&options.dir, Wal::check(env, &options));
         return vec![lasting(env, &options.dir, &look)];
@@ -103,7 +103,7 @@ fn look_at_group(env: &Env, keys: &Keys, dir: &Path) -> CheckedLog {
         keys: keys.ring(&dir.file_name().unwrap_or_default().to_string_lossy()).map(Arc::new),
         block_len_max: Some(BLOCK_LEN),
         always_synced: false,
-        boot: boot_id(env),
+        boot: cache_id(env, dir),
     };
     let (damage, error) = match Log::open(&copy, dir, &options, env.clock().wall_ns()) {
         Ok(opened) => {

@@ -1,11 +1,11 @@
 //! The directory of a running consumer, `obs/<consumer>/`, with its configuration and state.
 //!
-//! The store has no background writer. Its owner passes it changes, which go to a journal beside the
-//! state file, and has them synced later (`consumer_syncs`). A state file is synced before it
-//! replaces another, so a power loss takes only the unsynced end of the journal.
+//! The store has no background writer. Its owner passes it changes, which go to the shared log as a
+//! journal, and are durable after that log's next sync. So are the files of a new consumer. Without a
+//! log, each change is written whole, and synced at once.
 //!
-//! Upstream reads only the state file. So the journal is *folded* into that when the consumer moves
-//! back or stops, and now and then in between. An older state file only causes redeliveries.
+//! Upstream reads only the state file. So the journal is *folded* into that when the consumer stops,
+//! and in rounds in between (`consumer_syncs`). An older state file only causes redeliveries.
 //!
 //! To delete a consumer, the store renames its folder out of `obs/` in one step. No part of it can
 //! then be found under its old name.
@@ -29,6 +29,7 @@ use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, Time};
 use crate::store::consumer::changes::Changes;
 use crate::store::consumer::core::{ConsumerCore, validate};
 use crate::store::consumer::{ConsumerStore, codec};
+use crate::store::redo::{Redo, RedoLog, Write};
 use crate::store::stream::StoreError;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -40,6 +41,17 @@ const DAMAGED_STATE: &str = "damaged.o.dat";
 const DELETED: &str = ".deleted.";
 /// A state with up to this many entries is cheap to write whole.
 const SMALL: u64 = 1024;
+/// The files that may have been written without a sync.
+const FILES: [&str; 6] = [
+    layout::META,
+    layout::META_SUM,
+    layout::META_KEY,
+    layout::CONSUMER_STATE,
+    layout::CONSUMER_JOURNAL,
+    layout::IDENTITY,
+];
+/// The most syncs of [`sync_folder`].
+pub(super) const FOLDER_SYNCS: usize = FILES.len() + 3;
 
 /// Source of cryptographically secure random bytes.
 pub type Entropy = Box<dyn FnMut(&mut [u8]) + Send>;
@@ -54,9 +66,8 @@ pub struct Place<'a> {
     pub keys: Option<&'a KeyRing>,
     /// Source of cryptographically secure random bytes, used as long as the consumer is open.
     pub entropy: Entropy,
-    /// Whether data is on disk before a call returns, as `sync_interval: always` requires. Without
-    /// it, a power loss may leave an earlier state.
-    pub durable: bool,
+    /// The shared log. Without it, data is on disk before a call returns.
+    pub log: Option<&'a Arc<RedoLog>>,
 }
 
 /// Why a consumer cannot be opened. Nothing was removed.
@@ -95,60 +106,14 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> OpenError {
     |source| ConsumerError::File(error(source)).into()
 }
 
-/// How much of a consumer's folder waits for a sync. Each includes those before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Unsynced {
-    #[default]
-    Nothing,
-    /// The end of the journal.
-    Records,
-    /// Whether there is a journal.
-    Names,
-    /// All files, of a consumer that is new or has a new configuration.
-    Folder,
-}
-
-/// The files and folders of a consumer that wait for a sync.
-#[derive(Debug)]
-pub(crate) struct Syncs {
-    /// The consumer's folder.
-    pub dir: PathBuf,
-    what: Unsynced,
-}
-
-impl Syncs {
-    fn files(&self) -> &'static [&'static str] {
-        use layout::{CONSUMER_JOURNAL, CONSUMER_STATE, META, META_SUM};
-        match self.what {
-            Unsynced::Nothing => &[],
-            Unsynced::Records | Unsynced::Names => &[CONSUMER_JOURNAL],
-            Unsynced::Folder => &[META, META_SUM, CONSUMER_STATE, CONSUMER_JOURNAL],
-        }
-    }
-
-    fn folders(&self) -> usize {
-        match self.what {
-            Unsynced::Nothing | Unsynced::Records => 0,
-            Unsynced::Names => 1,
-            // Its own folder, `obs`, and the stream's, in which `obs` may be new.
-            Unsynced::Folder => 3,
-        }
-    }
-
-    /// How many syncs they take at most.
-    pub fn count(&self) -> usize {
-        self.files().len() + self.folders()
-    }
-
-    /// Syncs them. The store may meanwhile go on, and remove any of them.
-    pub fn run(&self, fs: &dyn Fs) -> io::Result<()> {
-        let mode = OpenMode { write: true, ..OpenMode::default() };
-        let files =
-            self.files().iter().map(|name| fs.open(&self.dir.join(name), mode)?.sync_data());
-        let folders = self.dir.ancestors().take(self.folders()).map(|folder| fs.sync_dir(folder));
-        let mut errors = files.chain(folders).filter_map(Result::err);
-        errors.find(|e| e.kind() != ErrorKind::NotFound).map_or(Ok(()), Err)
-    }
+/// Syncs the files in a consumer's folder, that folder, `obs`, and the stream's, in which `obs` may be
+/// new. The store may meanwhile go on, and remove any of them.
+pub(super) fn sync_folder(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+    let mode = OpenMode { write: true, ..OpenMode::default() };
+    let files = FILES.iter().map(|name| fs.open(&dir.join(name), mode)?.sync_data());
+    let folders = dir.ancestors().take(3).map(|folder| fs.sync_dir(folder));
+    let mut errors = files.chain(folders).filter_map(Result::err);
+    errors.find(|e| e.kind() != ErrorKind::NotFound).map_or(Ok(()), Err)
 }
 
 /// Stores a consumer's state in its directory. If writing fails, the state stays dirty, and the
@@ -165,15 +130,18 @@ pub struct FileConsumerStore {
     created: Time,
     /// `None` after the store was stopped.
     core: Option<ConsumerCore>,
-    durable: bool,
+    redo: Option<Redo>,
+    /// Whether the state differs from what the files and the log have together.
     dirty: bool,
+    /// Whether they have a state at all.
     has_file: bool,
     /// Where changes are appended; `None` if the whole state must be written first.
     journal: Option<Box<Journal>>,
-    /// The folder may hold a journal.
-    has_journal: bool,
+    /// Whether the state file alone has an older state than that.
+    is_behind: bool,
     sum_was_wrong: bool,
-    unsynced: Unsynced,
+    /// Counts the files that were written without a sync; 0 once they are all synced.
+    unsynced: u32,
     /// Whether it waits for a round of `consumer_syncs`.
     pub(super) is_listed: bool,
 }
@@ -193,25 +161,6 @@ impl FileConsumerStore {
     /// If the name is invalid, files are damaged or sealed with an unknown key, or the system
     /// reports an error. A consumer that could not be created is removed.
     pub fn open(place: Place<'_>, info: &FileConsumerInfo) -> Result<Self, OpenError> {
-        Self::open_with(place, info, false)
-    }
-
-    /// Like [`Self::open`], but unless the place is `durable`, a new consumer does not wait for the
-    /// disk. A power loss before [`Self::flush`] or a round of syncs may leave its files empty.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Self::open`].
-    pub fn open_unsynced(place: Place<'_>, info: &FileConsumerInfo) -> Result<Self, OpenError> {
-        let defers_sync = !place.durable;
-        Self::open_with(place, info, defers_sync)
-    }
-
-    fn open_with(
-        place: Place<'_>,
-        info: &FileConsumerInfo,
-        defers_sync: bool,
-    ) -> Result<Self, OpenError> {
         if !layout::is_asset_name(&info.name)
             || spelling::check(&*place.fs, "consumer", &info.name).is_err()
         {
@@ -224,61 +173,77 @@ impl FileConsumerStore {
             fs: place.fs,
             entropy: place.entropy,
             hashed: format!("{stream}/{}", info.name).into(),
+            redo: place.log.map(|log| log.folder(&dir)),
             dir,
             key: None,
             name: info.name.clone(),
             created: info.created,
             core: Some(ConsumerCore::new(&info.config)),
-            durable: place.durable,
             dirty: false,
             has_file: false,
             journal: None,
-            has_journal: false,
+            is_behind: false,
             sum_was_wrong: false,
-            unsynced: Unsynced::Nothing,
+            unsynced: 0,
             is_listed: false,
         };
-        let is_new = store.make_folder()?;
-        if is_new && defers_sync {
-            store.unsynced = Unsynced::Folder;
-        }
+        let is_new = !replace::is_there(&*store.fs, &store.dir).map_err(io_error(&store.dir))?;
         let opened = match is_new {
-            true => store.create(&stream, info, place.keys),
+            true => (store.make_folder(place.log).map_err(io_error(&store.dir)))
+                .and_then(|()| store.create(&stream, info, place.keys)),
             false => store.load(&stream, info, place.keys),
         };
         if opened.is_err() && is_new {
             // Best-effort cleanup; report the original error.
-            let _ = store.fs.remove_dir_all(&store.dir);
+            let _ = (store.fs.remove_dir_all(&store.dir), store.trim());
         }
         opened.map(|()| store)
     }
 
-    /// The folder that lists it, whose sync makes its deletion durable.
-    pub(super) fn parent(&self) -> &Path {
-        self.dir.parent().unwrap_or(&self.dir)
+    /// Its folder.
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Its records in the shared log.
+    pub(crate) fn redo(&self) -> Option<&Redo> {
+        self.redo.as_ref()
     }
 
     /// Whether a round of syncs has work here: something is unsynced, or the state file is behind.
     pub(super) fn has_work(&self) -> bool {
-        self.unsynced != Unsynced::Nothing || self.has_journal || self.dirty
+        self.unsynced > 0 || self.is_behind || self.dirty
     }
 
-    /// Takes what waits for a sync. If that fails, call [`Self::sync_failed`].
-    pub(super) fn take_syncs(&mut self) -> Syncs {
-        Syncs { dir: self.dir.clone(), what: std::mem::take(&mut self.unsynced) }
+    /// If [`sync_folder`] is due, a number to pass to [`Self::folder_synced`] afterwards.
+    pub(super) fn unsynced(&self) -> Option<u32> {
+        (self.unsynced > 0).then_some(self.unsynced)
     }
 
-    /// The system may have dropped the data, so the whole state has to be written again.
-    pub(super) fn sync_failed(&mut self, syncs: &Syncs) {
-        self.unsynced = self.unsynced.max(syncs.what);
-        (self.journal, self.dirty) = (None, true);
+    /// Takes the outcome of a [`sync_folder`].
+    pub(super) fn folder_synced(
+        &mut self,
+        unsynced: u32,
+        outcome: io::Result<()>,
+    ) -> io::Result<()> {
+        if outcome.is_err() {
+            // The system may have dropped the data, and only a replay writes it again.
+            self.redo.iter().for_each(Redo::keep);
+        }
+        self.unsynced = if self.unsynced == unsynced { 0 } else { self.unsynced };
+        outcome.and_then(|()| if self.has_work() { Ok(()) } else { self.trim() })
     }
 
-    /// The length of the journal, if a fold costs little more than the journal has.
+    fn trim(&self) -> io::Result<()> {
+        self.redo.iter().try_for_each(|redo| redo.trim(redo.begin_checkpoint()))
+    }
+
+    /// The length of the journal, if a fold is due and costs little more than the journal has.
     pub(super) fn foldable(&self) -> Option<u64> {
-        let (state, len) = (self.core.as_ref()?.state(), self.journal.as_ref()?.len());
+        let (state, len) =
+            (self.core.as_ref()?.state(), self.journal.as_ref().map_or(0, |it| it.len()));
         let entries = (state.pending.len() + state.redelivered.len()) as u64;
-        (len > 0 && entries <= SMALL + len / 8).then_some(len)
+        (self.is_behind && (len == 0 || entries <= SMALL + len / 8)).then_some(len)
     }
 
     /// Whether the state has changed since it was last written.
@@ -299,16 +264,31 @@ impl FileConsumerStore {
     /// The system's error, or [`StoreError::Closed`].
     pub fn flush(&mut self) -> Result<(), StoreError> {
         let folded = self.fold();
-        // A disk without room for the state file can still sync the journal.
-        let syncs = self.take_syncs();
-        let synced = syncs.run(&*self.fs).inspect_err(|_| self.sync_failed(&syncs));
-        folded.and(synced.map_err(StoreError::from))
+        // On a disk without room for the state file, the log still has the state.
+        folded.and(Ok(self.redo.iter().try_for_each(Redo::sync)?))
     }
 
-    /// Writes the whole state, unless the state file has it.
+    /// Gives the files all that the log has of them, syncs them, and trims the log.
     pub(super) fn fold(&mut self) -> Result<(), StoreError> {
         self.core()?;
-        if self.dirty || self.has_journal { self.write_state() } else { Ok(()) }
+        if let Some(unsynced) = self.unsynced() {
+            self.folder_synced(unsynced, sync_folder(&*self.fs, &self.dir))?;
+        }
+        if !self.dirty && !self.is_behind {
+            return Ok(());
+        }
+        let content = self.encoded()?;
+        let path = self.dir.join(layout::CONSUMER_STATE);
+        // If there is no room for the file, the journal goes on.
+        replace::whole(&*self.fs, &path, &content, false)?;
+        (self.journal, self.dirty, self.has_file) = (None, true, true);
+        self.fs.sync_dir(&self.dir)?;
+        // The journal would apply again if the consumer has returned to its last state file.
+        journal::remove(&*self.fs, &self.dir)?;
+        self.trim()?;
+        (self.dirty, self.is_behind) = (false, false);
+        self.journal = Some(Box::new(Journal::after(&content)));
+        Ok(())
     }
 
     /// Takes a whole state, and writes how it differs.
@@ -318,14 +298,14 @@ impl FileConsumerStore {
     /// The system's error, or [`StoreError::Closed`]; or if the state contradicts itself.
     pub fn save(&mut self, state: &ConsumerState) -> Result<(), StoreError> {
         validate(state)?;
-        // An earlier process may not have synced the file.
-        self.dirty |= self.durable || !self.has_file;
+        self.dirty |= !self.has_file;
         // The journal has no place for this.
         self.dirty |= self.core.as_mut().is_some_and(|core| core.set_selected(state.selected_seq));
         self.append(&Changes::between(self.core()?.state(), state))
     }
 
-    /// Applies changes and writes them. Over many calls, the cost is that of the changes alone.
+    /// Applies changes and writes them. With a log, the cost is that of the changes alone, and only the
+    /// first state of a consumer touches a file.
     ///
     /// # Errors
     ///
@@ -336,23 +316,49 @@ impl FileConsumerStore {
         if !self.dirty {
             return Ok(());
         }
+        let Some(redo) = self.redo.clone() else { return self.fold() };
         // After a failure the journal stays away, since its end is unknown.
-        let Some(mut journal) = self.journal.take().filter(|journal| !journal.is_full()) else {
-            return self.write_state();
+        let journal = match self.journal.take() {
+            Some(mut journal) => {
+                journal.append(&redo, &self.seal(changes.encode()))?;
+                self.is_behind = true;
+                journal
+            }
+            None => {
+                let (file, bytes) = (layout::CONSUMER_STATE, &self.encoded()?);
+                if self.has_file {
+                    // The last journal would apply again to an equal state.
+                    redo.record(Write::Replace { file, bytes })?;
+                    redo.record(Write::Replace { file: layout::CONSUMER_JOURNAL, bytes: b"" })?;
+                    self.is_behind = true;
+                } else {
+                    self.write_file(file, bytes)?;
+                }
+                Box::new(Journal::after(bytes))
+            }
         };
-        let body = self.seal(changes.encode());
-        self.note(if self.has_journal { Unsynced::Records } else { Unsynced::Names });
-        self.has_journal = true;
-        journal.append(&*self.fs, &self.dir, &body, self.durable)?;
-        (self.journal, self.dirty) = (Some(journal), false);
+        (self.journal, self.dirty, self.has_file) = (Some(journal), false, true);
         Ok(())
     }
 
-    /// Notes a write that waits for a sync.
-    fn note(&mut self, written: Unsynced) {
-        if !self.durable {
-            self.unsynced = self.unsynced.max(written);
-        }
+    /// Writes a file that does not exist yet, or whose loss does no harm. It is durable once the log is
+    /// synced, or at once without a log.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    pub(crate) fn write_file(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
+        debug_assert!(FILES.contains(&file), "a checkpoint syncs the file");
+        self.redo
+            .iter()
+            .try_for_each(|redo| redo.record(Write::Replace { file, bytes }).map(drop))?;
+        self.put(file, bytes)
+    }
+
+    /// Writes a file of which the log, if there is one, has a record.
+    fn put(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
+        self.unsynced += u32::from(self.redo.is_some());
+        replace::file(&*self.fs, &self.dir.join(file), bytes, self.redo.is_none())
     }
 
     fn apply(&mut self, changes: &Changes) -> Result<(), StoreError> {
@@ -368,28 +374,10 @@ impl FileConsumerStore {
         core.apply(changes)
     }
 
-    /// Replaces the state file and removes the journal. If there is no room for the file, the
-    /// journal goes on.
-    fn write_state(&mut self) -> Result<(), StoreError> {
+    /// The content of the state file.
+    fn encoded(&mut self) -> Result<Vec<u8>, StoreError> {
         let content = codec::encode_file(self.core()?.state());
-        let content = self.seal(content);
-        let (fs, path) = (&*self.fs, self.dir.join(layout::CONSUMER_STATE));
-        let is_first = self.unsynced == Unsynced::Folder && !self.has_file;
-        let write = if is_first { replace::file } else { replace::whole };
-        write(fs, &path, &content, false)?;
-        (self.journal, self.dirty, self.has_file) = (None, true, true);
-        if !is_first {
-            // Otherwise a power loss could leave the old file without its journal.
-            fs.sync_dir(&self.dir)?;
-        }
-        if self.has_journal {
-            journal::remove(fs, &self.dir, self.durable)?;
-            // The journal would apply again if the consumer has returned to its last state file.
-            self.note(Unsynced::Names);
-        }
-        (self.dirty, self.has_journal) = (false, false);
-        self.journal = Some(Box::new(Journal::after(&content)));
-        Ok(())
+        Ok(self.seal(content))
     }
 
     fn seal(&mut self, content: Vec<u8>) -> Vec<u8> {
@@ -412,22 +400,29 @@ impl FileConsumerStore {
             name: self.name.clone(),
             created: self.created,
         };
-        // After a power loss, an empty configuration would lose the consumer.
-        self.write_meta(&info, replace::whole)?;
-        self.note(Unsynced::Folder);
+        let files = self.meta_files(&info);
+        if let Some(redo) = &self.redo {
+            // The records come first: after a power loss, an empty configuration would lose the consumer.
+            files.iter().try_for_each(|(file, bytes)| {
+                redo.record(Write::Replace { file, bytes }).map(drop)
+            })?;
+            redo.sync()?;
+        }
+        files.iter().try_for_each(|(file, bytes)| self.put(file, bytes))?;
         if let Some(core) = &mut self.core {
             core.config = config.into();
         }
         Ok(())
     }
 
-    /// Creates the consumer's folder; returns whether it was missing.
-    fn make_folder(&self) -> Result<bool, OpenError> {
-        if replace::is_there(&*self.fs, &self.dir).map_err(io_error(&self.dir))? {
-            return Ok(false);
+    /// Creates the consumer's folder.
+    fn make_folder(&self, log: Option<&Arc<RedoLog>>) -> io::Result<()> {
+        // The first record drops that of a predecessor's deletion.
+        if log.is_some_and(|log| log.has_records(&self.dir)) {
+            self.dir.parent().map_or(Ok(()), |obs| self.fs.sync_dir(obs))?;
         }
-        self.fs.create_dir_all(&self.dir).map_err(io_error(&self.dir))?;
-        Ok(true)
+        self.redo.iter().try_for_each(|redo| redo.record(Write::Create).map(drop))?;
+        self.fs.create_dir_all(&self.dir)
     }
 
     /// Writes the key and the configuration.
@@ -438,8 +433,11 @@ impl FileConsumerStore {
         keys: Option<&KeyRing>,
     ) -> Result<(), OpenError> {
         self.prepare(stream, keys, &self.dir.join(layout::META_KEY))?;
-        let write = if self.unsynced == Unsynced::Folder { replace::file } else { replace::whole };
-        self.write_meta(info, write).map_err(io_error(&self.dir))
+        let files = self.meta_files(info);
+        files
+            .iter()
+            .try_for_each(|(file, bytes)| self.write_file(file, bytes))
+            .map_err(io_error(&self.dir))
     }
 
     /// Reads existing files and writes missing ones.
@@ -456,7 +454,10 @@ impl FileConsumerStore {
             .map_err(io_error(&self.dir))?;
         let name = self.name.clone();
         if !replace::is_there(&*self.fs, &meta).map_err(io_error(&meta))? {
+            // The files are about to be converted, so the log must have no record of them.
+            let redo = self.redo.take();
             self.create(stream, info, keys)?;
+            self.redo = redo;
         }
         let asset = layout::consumer_asset(stream, &name);
         let found = files::meta(&*self.fs, &self.dir, &asset, &self.hashed, keys);
@@ -466,7 +467,8 @@ impl FileConsumerStore {
         self.sum_was_wrong = !found.sum_matches;
         if self.sum_was_wrong {
             let raw = self.fs.read(&meta).map_err(io_error(&meta))?;
-            self.write_sum(&raw).map_err(io_error(&sum))?;
+            let right = KeyedHash::named(&self.hashed).hex(&raw);
+            self.fs.replace(&sum, right.as_bytes(), 0).map_err(io_error(&sum))?;
         }
         let (fs, entropy) = (&*self.fs, &mut *self.entropy);
         let is_converted = keys.is_some()
@@ -487,7 +489,7 @@ impl FileConsumerStore {
         key_path: &Path,
     ) -> Result<(), OpenError> {
         // An earlier process may have created the folder and died before making it durable.
-        for folder in self.dir.ancestors().skip(1).take(2).filter(|_| self.durable) {
+        for folder in self.dir.ancestors().skip(1).take(2).filter(|_| self.redo.is_none()) {
             self.fs.sync_dir(folder).map_err(io_error(folder))?;
         }
         let asset = layout::consumer_asset(stream, &self.name);
@@ -502,7 +504,7 @@ impl FileConsumerStore {
                 let (key, file) = keys.create(&asset, &mut self.entropy);
                 // Write the key before the configuration that it seals, which would be useless
                 // without it.
-                self.fs.replace(key_path, &file, 0).map_err(io_error(key_path))?;
+                self.write_file(layout::META_KEY, &file).map_err(io_error(key_path))?;
                 Some(key)
             }
             (key, _) => key.map_err(ConsumerError::File)?,
@@ -513,33 +515,24 @@ impl FileConsumerStore {
     fn load_state(&mut self, path: &Path, config: &ConsumerConfig) -> Result<(), OpenError> {
         if let Some(file) = files::read_if_there(&*self.fs, path).map_err(ConsumerError::File)? {
             let found = decode_state(&*self.fs, &self.dir, &file, self.key.as_ref())?;
-            (self.has_file, self.has_journal) = (true, found.journal.has_records());
+            (self.has_file, self.is_behind) = (true, found.journal.has_records());
+            // The last process may have ended without a sync.
+            self.unsynced += u32::from(self.is_behind || !found.has_checksum);
             self.journal = found.has_checksum.then(|| Box::new(found.journal));
             self.core = Some(ConsumerCore::with_state(config, found.state));
         }
-        if self.has_journal {
-            // The last process has ended without a stop, and so without a sync.
-            self.note(Unsynced::Folder);
-        } else {
+        if !self.is_behind {
             // The journal of another state file would apply if the consumer returned to that state.
-            journal::remove(&*self.fs, &self.dir, self.durable).map_err(io_error(&self.dir))?;
+            journal::remove(&*self.fs, &self.dir).map_err(io_error(&self.dir))?;
         }
         Ok(())
     }
 
-    fn write_meta(
-        &mut self,
-        info: &FileConsumerInfo,
-        write: fn(&dyn Fs, &Path, &[u8], bool) -> io::Result<()>,
-    ) -> io::Result<()> {
+    /// The names and contents of the configuration and its checksum.
+    fn meta_files(&mut self, info: &FileConsumerInfo) -> [(&'static str, Vec<u8>); 2] {
         let content = self.seal(info.encode());
-        write(&*self.fs, &self.dir.join(layout::META), &content, self.durable)?;
-        self.write_sum(&content)
-    }
-
-    fn write_sum(&self, content: &[u8]) -> io::Result<()> {
-        let sum = KeyedHash::named(&self.hashed).hex(content);
-        replace::file(&*self.fs, &self.dir.join(layout::META_SUM), sum.as_bytes(), self.durable)
+        let sum = KeyedHash::named(&self.hashed).hex(&content);
+        [(layout::META, content), (layout::META_SUM, sum.into_bytes())]
     }
 }
 
@@ -572,32 +565,46 @@ impl ConsumerStore for FileConsumerStore {
         Ok(())
     }
 
+    /// With a log, the folder is only moved out of the way. [`finish_deletion`] removes it.
     fn delete(&mut self) -> Result<(), StoreError> {
         (self.core, self.journal) = (None, None);
-        delete_folder(&*self.fs, &self.dir, &self.name, self.durable)
+        let Some(redo) = &self.redo else { return delete_folder(&*self.fs, &self.dir) };
+        move_away(&*self.fs, &self.dir)?;
+        Ok(redo.record(Write::Remove).map(drop)?)
     }
 }
 
-/// Deletes the folder `dir` of the consumer `name`, even if its files are damaged.
+/// Where the consumer's folder `dir` is while it is being deleted.
+fn deleted(dir: &Path) -> PathBuf {
+    // The consumer's name may already be as long as a file name can be.
+    let hash = KeyedHash::named(&dir.file_name().unwrap_or_default().to_string_lossy()).hex(b"");
+    dir.parent().unwrap_or(dir).with_file_name(format!("{DELETED}{hash}"))
+}
+
+fn move_away(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+    remove_all(fs, &deleted(dir))?;
+    match fs.rename(dir, &deleted(dir)) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+        renamed => renamed,
+    }
+}
+
+/// Removes what is left of the deleted consumer in `dir`. Sync `obs` first.
+pub(super) fn finish_deletion(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+    remove_all(fs, &deleted(dir))
+}
+
+/// Durably deletes the folder of a consumer that is not open, even if its files are damaged.
 ///
 /// # Errors
 ///
 /// The underlying I/O error.
-pub fn delete_folder(fs: &dyn Fs, dir: &Path, name: &str, durable: bool) -> Result<(), StoreError> {
-    let obs = dir.parent().ok_or(StoreError::Closed)?;
-    // The consumer's name may already be as long as a file name can be.
-    let hash = KeyedHash::named(name).hex(b"");
-    let deleted = obs.with_file_name(format!("{DELETED}{hash}"));
-    remove_all(fs, &deleted)?;
-    match fs.rename(dir, &deleted) {
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
-        renamed => renamed?,
+pub fn delete_folder(fs: &dyn Fs, dir: &Path) -> Result<(), StoreError> {
+    move_away(fs, dir)?;
+    match fs.sync_dir(dir.parent().ok_or(StoreError::Closed)?) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+        synced => Ok(synced.and_then(|()| finish_deletion(fs, dir))?),
     }
-    if durable {
-        fs.sync_dir(obs)?;
-    }
-    remove_all(fs, &deleted)?;
-    Ok(())
 }
 
 /// Removes folders of deleted consumers that a crash left in a stream's folder.

@@ -3,6 +3,7 @@ use crate::base::Rng;
 use crate::base::fs::{CrashFs, Fault};
 use crate::config::jetstream::StoreCipher;
 use crate::model::{AckPolicy, SequencePair, Time};
+use crate::store::redo::tests::{replayed, start};
 
 const STREAM: &str = "/js/S";
 pub(super) const STATE: &str = "/js/S/obs/C/o.dat";
@@ -37,27 +38,32 @@ fn info(description: &str) -> FileConsumerInfo {
     FileConsumerInfo { created: Time::from_unix_ns(7), name: "C".to_owned(), config }
 }
 
-pub(super) fn open_as(
+/// Starts the shared log, and opens the consumer with it.
+pub(super) fn open_logged(
     fs: &CrashFs,
     keys: Option<&KeyRing>,
-    durable: bool,
 ) -> Result<FileConsumerStore, OpenError> {
-    FileConsumerStore::open(place(fs, keys, durable), &info("old"))
+    let log = start(fs).map_err(ConsumerError::File)?;
+    FileConsumerStore::open(Place { log: Some(&log), ..place(fs, keys) }, &info("old"))
 }
 
-fn place<'a>(fs: &CrashFs, keys: Option<&'a KeyRing>, durable: bool) -> Place<'a> {
+pub(super) fn sync_log(store: &FileConsumerStore) -> Result<(), StoreError> {
+    Ok(store.redo().unwrap().sync()?)
+}
+
+fn place<'a>(fs: &CrashFs, keys: Option<&'a KeyRing>) -> Place<'a> {
     let mut rng = Rng::from_seed(fs.operations());
     Place {
         fs: Arc::new(fs.clone()),
         stream_dir: Path::new(STREAM),
         keys,
         entropy: Box::new(move |buf| rng.fill(buf)),
-        durable,
+        log: None,
     }
 }
 
 pub(super) fn open(fs: &CrashFs, keys: Option<&KeyRing>) -> Result<FileConsumerStore, OpenError> {
-    open_as(fs, keys, true)
+    FileConsumerStore::open(place(fs, keys), &info("old"))
 }
 
 /// Delivers message `n` and acknowledges the previous one.
@@ -142,16 +148,15 @@ fn what_did_not_change_is_not_written() {
 #[test]
 fn a_whole_state_is_written_unless_the_file_has_it() {
     let (fs, mut state) = (disk(), ConsumerState::default());
-    let writes = |state: &ConsumerState, durable| {
-        let mut store = open_as(&fs, None, durable).unwrap();
+    let writes = |state: &ConsumerState| {
+        let mut store = open(&fs, None).unwrap();
         let before = fs.operations();
         store.save(state).unwrap();
         fs.operations() > before
     };
-    assert!(writes(&state, false) && !writes(&state, false));
+    assert!(writes(&state) && !writes(&state));
     state.delivered = SequencePair { consumer_seq: 1, stream_seq: 7 };
-    assert!(writes(&state, false) && !writes(&state, false));
-    assert!(writes(&state, true));
+    assert!(writes(&state) && !writes(&state));
 }
 
 #[test]
@@ -203,20 +208,37 @@ fn a_crash_while_it_is_made_leaves_one_that_can_be_made() {
 }
 
 #[test]
-fn a_consumer_that_was_made_unsynced_lasts_after_its_sync() {
+fn one_sync_of_the_log_makes_a_new_consumer_last() {
     for keys in rings() {
         let (fs, keys) = (disk(), keys.as_ref());
-        let mut store =
-            FileConsumerStore::open_unsynced(place(&fs, keys, false), &info("new")).unwrap();
-        assert!(store.has_work());
-        assert_eq!(description(&fs.kill(), keys), "new");
-        store.take_syncs().run(&fs).unwrap();
-        assert!(!store.has_work());
-        for seed in 0..12 {
-            let after = fs.crash(seed);
-            open(&after, keys).unwrap();
-            assert_eq!(description(&after, keys), "new");
+        let mut store = open_logged(&fs, keys).unwrap();
+        step(&mut store, 1);
+        store.save(&store.core().unwrap().state().clone()).and_then(|()| sync_log(&store)).unwrap();
+        for after in (0..12).map(|seed| replayed(fs.crash(seed))) {
+            assert_eq!(
+                (description(&after, keys), delivered(&open(&after, keys).unwrap())),
+                ("old".into(), 1)
+            );
         }
+    }
+}
+
+#[test]
+fn one_sync_of_the_log_makes_a_deletion_last_and_spares_a_successor() {
+    for (seed, has_successor) in (0..12).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let fs = disk();
+        made(&fs, None, 2);
+        let log = start(&fs).unwrap();
+        let open_as = |text| {
+            FileConsumerStore::open(Place { log: Some(&log), ..place(&fs, None) }, &info(text))
+        };
+        open_as("old").unwrap().delete().unwrap();
+        has_successor.then(|| open_as("new").unwrap());
+        log.wal().sync().unwrap();
+        let after = replayed(fs.crash(seed));
+        assert_eq!(after.metadata(Path::new("/js/S/obs/C")).is_ok(), has_successor);
+        assert!(!open(&after, None).unwrap().has_state());
+        assert!(!has_successor || description(&after, None) == "new");
     }
 }
 
@@ -238,44 +260,6 @@ fn a_crash_while_it_is_written_leaves_the_old_state_or_the_new() {
             let n = delivered(&open(fs, keys).unwrap());
             assert!(n == 3 || (n == 2 && !done), "{n} {done}");
         });
-    }
-}
-
-#[test]
-fn without_durability_a_crash_leaves_the_old_state_or_the_new_too() {
-    for keys in rings() {
-        let keys = keys.as_ref();
-        let before = || {
-            let fs = disk();
-            made(&fs, keys, 40);
-            fs
-        };
-        let sound = before();
-        let from = sound.operations();
-        let act = |fs: &CrashFs| {
-            let Ok(mut store) = open_as(fs, keys, false) else { return };
-            step(&mut store, 41);
-            let _ = store.flush();
-        };
-        act(&sound);
-        let (mut old, mut new) = (0, 0);
-        for n in 1..=sound.operations() - from + 1 {
-            let fs = before();
-            fs.fail_at(n, Fault::Freeze);
-            act(&fs);
-            assert!(delivered(&open(&fs.kill(), keys).unwrap()) >= 40);
-            for seed in 0..12 {
-                match open(&fs.crash(seed), keys) {
-                    Ok(found) if delivered(&found) == 41 => new += 1,
-                    Ok(found) => {
-                        assert_eq!(delivered(&found), 40);
-                        old += 1;
-                    }
-                    Err(e) => panic!("{e}"),
-                }
-            }
-        }
-        assert!(old > 0 && new > 0, "{old} {new}");
     }
 }
 
@@ -310,22 +294,24 @@ fn a_crash_while_the_configuration_changes_leaves_the_old_or_the_new() {
             made(&fs, keys, 2);
             fs
         };
-        let act = |fs: &CrashFs| {
-            let Ok(mut store) = open(fs, keys) else { return false };
-            let updated = store
-                .update_config(&ConsumerConfig { max_deliver: 77, ..info("new").config })
-                .is_ok();
-            assert_eq!(store.core().unwrap().config.max_deliver == 77, updated);
-            updated
-        };
-        at_every_crash(&before, &act, &|fs, done| {
-            let found = open(fs, keys).unwrap();
-            assert_eq!(delivered(&found), 2);
-            let text = description(fs, keys);
-            assert!(text == "new" || (text == "old" && !done), "{text} {done}");
-            // The wrong checksum is reported once and repaired.
-            assert!(!open(fs, keys).unwrap().sum_was_wrong());
-        });
+        for open_for_update in [open, open_logged] {
+            let act = |fs: &CrashFs| {
+                let Ok(mut store) = open_for_update(fs, keys) else { return false };
+                let updated = store
+                    .update_config(&ConsumerConfig { max_deliver: 77, ..info("new").config })
+                    .is_ok();
+                assert_eq!(store.core().unwrap().config.max_deliver == 77, updated);
+                updated
+            };
+            at_every_crash(&before, &act, &|fs, done| {
+                let found = open_logged(fs, keys).unwrap();
+                assert_eq!(delivered(&found), 2);
+                let text = description(fs, keys);
+                assert!(text == "new" || (text == "old" && !done), "{text} {done}");
+                // The wrong checksum is reported once and repaired.
+                assert!(!open(fs, keys).unwrap().sum_was_wrong());
+            });
+        }
     }
 }
 
@@ -484,7 +470,7 @@ fn names_are_names_of_folders() {
             stream_dir: Path::new(STREAM),
             keys: None,
             entropy: Box::new(|_| {}),
-            durable: true,
+            log: None,
         };
         let refused = FileConsumerStore::open(
             place,

@@ -1,20 +1,21 @@
-//! Syncs the consumers of a server, in rounds. A consumer takes part in the round after it has
-//! written, so idle ones cost nothing.
+//! Moves what the shared log has of a server's consumers to their files, in rounds. A consumer takes part in
+//! the round after it has written, so idle ones cost nothing.
 //!
-//! A round syncs each journal, or the whole file system once if there are many. It also folds the
-//! longest few journals into their state files, which takes three syncs each. That keeps journals
+//! A round syncs the folders of new consumers, or the whole file system once if there are many. It also folds the
+//! longest few journals into their state files, which takes two syncs each. That keeps the log
 //! short, and on a server with few busy consumers it keeps the files that upstream reads current.
 
-use super::consumer_store::{FileConsumerStore, Syncs};
+use super::consumer_store::{FOLDER_SYNCS, FileConsumerStore, finish_deletion, sync_folder};
 use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::{Sort as _, SortedSet};
 use crate::base::tasks::{TaskScope, for_each_in_parallel};
 use crate::store::consumer::ConsumerStore;
 use crate::store::consumer::core::validate;
+use crate::store::redo::{Redo, SYNCS_MAX};
 use crate::store::stream::StoreError;
 use std::cmp::Reverse;
-use std::io;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,8 +24,6 @@ use std::time::Duration;
 const FOLDS_MIN: usize = 16;
 /// and one more for each of this many consumers in it.
 const CONSUMERS_PER_FOLD: usize = 32;
-/// Beyond this many syncs, one of the file system is cheaper, although it waits for all files.
-const SYNCS_MAX: usize = 256;
 /// A shorter pause would keep a thread busy with a disk that fails.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
@@ -56,8 +55,8 @@ struct Shared {
 #[derive(Default)]
 struct Waiting {
     owners: Vec<Weak<dyn Owner>>,
-    /// The folders from which consumers were deleted.
-    folders: SortedSet<PathBuf>,
+    /// The folders and records of deleted consumers.
+    deleted: Vec<(PathBuf, Redo)>,
 }
 
 impl ConsumerSyncs {
@@ -74,9 +73,11 @@ impl ConsumerSyncs {
         }
     }
 
-    /// Has the next round make the deletion of a store durable. Call it from within the runtime.
+    /// Has the next round finish the deletion of a store. Call it from within the runtime.
     pub fn add_deleted(&self, store: &FileConsumerStore) {
-        self.plan(|waiting| _ = waiting.folders.insert(store.parent().to_owned()));
+        if let Some(redo) = store.redo() {
+            self.plan(|waiting| waiting.deleted.push((store.dir().to_owned(), redo.clone())));
+        }
     }
 
     fn plan(&self, add: impl FnOnce(&mut Waiting)) {
@@ -93,7 +94,7 @@ impl ConsumerSyncs {
     async fn run(self) {
         let Shared { env, tasks, interval, waiting } = &*self.0;
         let mut pause = *interval;
-        let is_empty = |it: &mut Waiting| it.owners.is_empty() && it.folders.is_empty();
+        let is_empty = |it: &mut Waiting| it.owners.is_empty() && it.deleted.is_empty();
         while waiting.lock().take_if(is_empty).is_none() {
             env.clock().sleep(pause).await;
             let (syncs, start) = (self.clone(), env.clock().now());
@@ -102,52 +103,62 @@ impl ConsumerSyncs {
         }
     }
 
-    /// Makes durable what the waiting stores have written. Blocks.
+    /// Blocks.
     fn round(&self) {
-        let env = &self.0.env;
         let waiting = self.0.waiting.lock().as_mut().map(std::mem::take).unwrap_or_default();
-        // The folder may be gone with its stream. After another error, a power loss may bring a
-        // consumer back, which can be deleted again.
-        let folders = Vec::from_iter(waiting.folders);
-        for_each_in_parallel(env, &folders, |folder| _ = env.fs().sync_dir(folder));
+        self.finish_deletions(&waiting.deleted);
         let owners: Vec<_> = waiting.owners.iter().filter_map(Weak::upgrade).collect();
+        self.sync_folders(&owners);
         // A store that has refused changes waits for its owner's next whole state.
         let fold = |owner: &&Arc<dyn Owner>| {
             owner.with_store(&mut |store| {
                 validate(store.core()?.state()).and_then(|()| store.fold())
             });
         };
-        for_each_in_parallel(env, &to_fold(&owners), fold);
-        let mut due = Vec::with_capacity(owners.len());
+        for_each_in_parallel(&self.0.env, &to_fold(&owners), fold);
         for owner in &owners {
             owner.with_store(&mut |store| {
                 store.is_listed = false;
-                due.push((owner, store.take_syncs()));
-                if store.is_dirty() {
+                if store.is_dirty() || store.unsynced().is_some() || store.foldable().is_some() {
                     self.add(store, Arc::downgrade(owner));
                 }
                 Ok(())
             });
         }
-        if due.iter().map(|(_, syncs)| syncs.count()).sum::<usize>() > SYNCS_MAX {
-            let dirs: Vec<_> = due.iter().map(|(_, syncs)| syncs.dir.clone()).collect();
-            // After an error, each file's own sync tells whether it is concerned.
-            if env.fs().sync_volumes(&dirs).is_ok() {
-                return;
-            }
-        }
-        for_each_in_parallel(env, &due, |(owner, syncs)| {
-            syncs.run(env.fs()).unwrap_or_else(|e| self.failed(owner, syncs, e));
-        });
     }
 
-    /// Has the next round write the state again.
-    fn failed(&self, owner: &Arc<dyn Owner>, syncs: &Syncs, error: io::Error) {
-        let mut error = Some(error);
-        owner.with_store(&mut |store| {
-            store.sync_failed(syncs);
-            self.add(store, Arc::downgrade(owner));
-            error.take().map_or(Ok(()), |e| Err(e.into()))
+    /// After an error the records stay, and the next start repeats the deletion.
+    fn finish_deletions(&self, deleted: &[(PathBuf, Redo)]) {
+        let fs = self.0.env.fs();
+        let mut lists = SortedSet::from_iter(deleted.iter().filter_map(|(dir, _)| dir.parent()));
+        // The list may be gone with its stream.
+        lists.retain(|obs| fs.sync_dir(obs).err().is_none_or(|e| e.kind() == ErrorKind::NotFound));
+        for (dir, redo) in
+            deleted.iter().filter(|(dir, _)| dir.parent().is_some_and(|it| lists.contains(&it)))
+        {
+            _ = (finish_deletion(fs, dir), redo.trim(redo.begin_checkpoint()));
+        }
+    }
+
+    fn sync_folders(&self, owners: &[Arc<dyn Owner>]) {
+        let (env, mut due) = (&self.0.env, Vec::new());
+        for owner in owners {
+            owner.with_store(&mut |store| {
+                due.extend(
+                    store.unsynced().map(|unsynced| (owner, store.dir().to_owned(), unsynced)),
+                );
+                Ok(())
+            });
+        }
+        let dirs = || Vec::from_iter(due.iter().map(|(_, dir, _)| dir.clone()));
+        // After an error, each file's own sync tells whether it is concerned.
+        let are_synced =
+            due.len() * FOLDER_SYNCS > SYNCS_MAX && env.fs().sync_volumes(&dirs()).is_ok();
+        for_each_in_parallel(env, &due, |(owner, dir, unsynced)| {
+            let mut outcome = Some(if are_synced { Ok(()) } else { sync_folder(env.fs(), dir) });
+            owner.with_store(&mut |store| {
+                Ok(store.folder_synced(*unsynced, outcome.take().unwrap_or(Ok(())))?)
+            });
         });
     }
 }
@@ -176,6 +187,7 @@ mod tests {
     use crate::model::{ConsumerState, FileConsumerInfo, SequencePair};
     use crate::store::file::consumer_store::Place;
     use crate::store::file::consumers::consumers;
+    use crate::store::redo::{RedoLog, tests as log};
     use std::path::Path;
 
     const STREAM: &str = "/S";
@@ -191,6 +203,7 @@ mod tests {
 
     struct Bench {
         fs: CrashFs,
+        log: Arc<RedoLog>,
         syncs: ConsumerSyncs,
         stores: Vec<Arc<Mutex<FileConsumerStore>>>,
     }
@@ -203,16 +216,17 @@ mod tests {
                 .and_then(|()| fs.sync_dir(Path::new("/")))
                 .unwrap();
             let env = Env::simulated_on(1, Arc::new(fs.clone()));
+            let log = log::start(&fs).unwrap();
             let open = |n: usize| {
                 let (fs, entropy) = (env.shared_fs(), Box::new(|_: &mut [u8]| {}));
                 let stream_dir = Path::new(STREAM);
-                let place = Place { fs, stream_dir, keys: None, entropy, durable: false };
+                let place = Place { fs, stream_dir, keys: None, entropy, log: Some(&log) };
                 let info = FileConsumerInfo { name: n.to_string(), ..Default::default() };
-                let store = FileConsumerStore::open_unsynced(place, &info).unwrap();
+                let store = FileConsumerStore::open(place, &info).unwrap();
                 Arc::new(Mutex::new(Rank::ConsumerStore, store))
             };
             let syncs = ConsumerSyncs::new(&env, &TaskScope::new(), Duration::MAX);
-            let bench = Self { fs, syncs, stores: (0..count).map(open).collect() };
+            let bench = Self { stores: (0..count).map(open).collect(), fs, log, syncs };
             bench.deliver(0);
             bench.syncs.round();
             bench
@@ -225,11 +239,14 @@ mod tests {
                 store.save(&ConsumerState { delivered, ..Default::default() }).unwrap();
                 self.syncs.add(store, Arc::<Mutex<_>>::downgrade(owner));
             }
+            self.log.wal().sync().unwrap();
         }
 
         fn survives_with(&self, seq: u64) -> bool {
             (0..4).all(|seed| {
-                let found = consumers(&self.fs.crash(seed), Path::new(STREAM), "S", None).unwrap();
+                let found =
+                    consumers(&log::replayed(self.fs.crash(seed)), Path::new(STREAM), "S", None)
+                        .unwrap();
                 found.len() == self.stores.len()
                     && found.iter().all(|it| it.state.as_ref().unwrap().delivered.stream_seq == seq)
             })
@@ -237,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_round_syncs_all_and_rewrites_few_in_turn() {
+    async fn a_round_rewrites_few_in_turn() {
         let bench = Bench::new(64);
         let states = || bench.fs.files().into_iter().filter(|(path, _)| path.ends_with("o.dat"));
         let first = Vec::from_iter(states());
@@ -252,12 +269,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_round_makes_up_for_any_error() {
+    async fn no_error_in_a_round_loses_a_state() {
         for n in 1..130 {
             let bench = Bench::new(FOLDS_MIN + 1);
             bench.deliver(1);
             bench.fs.fail_at(n, Fault::Io);
             (0..2).for_each(|_| bench.syncs.round());
+            // Whatever was trimmed is gone now. A sync that meets the error is repeated.
+            bench.log.wal().sync().or_else(|_| bench.log.wal().sync()).unwrap();
             assert!(bench.survives_with(1), "{n}");
         }
     }

@@ -171,7 +171,7 @@ impl Converter<'_> {
             Ok(Some(new.seal(&opened, entropy)))
         })?;
         if converted.assets > 0 {
-            journal::remove(fs, dir, true).map_err(io_error(dir))?;
+            journal::remove(fs, dir).map_err(io_error(dir))?;
         }
         Ok(converted)
     }

@@ -1,5 +1,8 @@
 //! The journal of a consumer, `o.log`: the changes of its state since `o.dat` was written.
 //!
+//! A running consumer has its journal in the shared log. The file exists only after a start has repeated those
+//! writes, until the state is written whole.
+//!
 //! ```text
 //! record: uvarint length | changes, sealed like o.dat | hash
 //! ```
@@ -17,16 +20,12 @@ use super::files::{self, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
 use super::layout;
 use crate::base::codec::{Cursor, put_bytes};
-use crate::base::fs::{File, Fs, OpenMode};
+use crate::base::fs::Fs;
 use crate::model::ConsumerState;
 use crate::store::consumer::changes::Changes;
-use std::io::{self, ErrorKind};
+use crate::store::redo::{Redo, Write};
+use std::io;
 use std::path::Path;
-
-/// A journal may grow to this many bytes, so that a busy consumer seldom replaces its state file,
-const LEN_MIN: u64 = 512 << 10;
-/// or to this many times the length of its state file.
-const LEN_FACTOR: u64 = 4;
 
 /// The end of a journal.
 #[derive(Debug)]
@@ -35,17 +34,13 @@ pub struct Journal {
     /// The hash of the last record, or of the state file.
     last: [u8; HASH_LEN],
     len: u64,
-    len_max: u64,
-    /// Open from the first append on.
-    file: Option<Box<dyn File>>,
 }
 
 impl Journal {
     /// The empty journal of a state file with these bytes.
     pub fn after(state_file: &[u8]) -> Self {
         let hash = KeyedHash::named(layout::CONSUMER_JOURNAL);
-        let len_max = LEN_MIN.max(state_file.len() as u64 * LEN_FACTOR);
-        Self { last: hash.sum(&[state_file]), hash, len: 0, len_max, file: None }
+        Self { last: hash.sum(&[state_file]), hash, len: 0 }
     }
 
     /// Its length, bytes.
@@ -58,46 +53,20 @@ impl Journal {
         self.len > 0
     }
 
-    /// Whether it is time to write the whole state instead.
-    pub fn is_full(&self) -> bool {
-        self.len >= self.len_max
-    }
-
-    /// Appends a record in the consumer's folder `dir`. If `durable`, it is on disk when this returns.
+    /// Appends a record to the file, by way of the shared log.
     ///
     /// # Errors
     ///
-    /// The underlying I/O error. Nothing more may be appended then.
-    pub fn append(
-        &mut self,
-        fs: &dyn Fs,
-        dir: &Path,
-        body: &[u8],
-        durable: bool,
-    ) -> io::Result<()> {
-        let (sum, is_new) = (self.hash.sum(&[&self.last, body]), self.file.is_none());
+    /// If the log takes no more.
+    pub fn append(&mut self, redo: &Redo, body: &[u8]) -> io::Result<()> {
+        let (sum, file) = (self.hash.sum(&[&self.last, body]), layout::CONSUMER_JOURNAL);
         let mut record = Vec::with_capacity(body.len() + 2 * HASH_LEN);
         put_bytes(&mut record, body);
         record.extend_from_slice(&sum);
-        let file = match &mut self.file {
-            Some(file) => file,
-            none => {
-                let mode = OpenMode { write: true, create: true, ..OpenMode::default() };
-                let file = fs.open(&dir.join(layout::CONSUMER_JOURNAL), mode)?;
-                // What follows the last sound record must not count again.
-                if file.len()? > self.len {
-                    file.set_len(self.len)?;
-                }
-                none.insert(file)
-            }
-        };
-        file.write_at(&record, self.len)?;
-        if durable {
-            file.sync_data()?;
-        }
-        if durable && is_new {
-            fs.sync_dir(dir)?;
-        }
+        redo.record(match self.len {
+            0 => Write::Replace { file, bytes: &record },
+            offset => Write::Append { file, offset, after: self.last, bytes: &record },
+        })?;
         (self.last, self.len) = (sum, self.len + record.len() as u64);
         Ok(())
     }
@@ -163,15 +132,14 @@ pub fn replay(
     Ok(Replayed { journal, has_rest })
 }
 
-/// Removes the journal in `dir`, if there is one.
+/// Durably removes the journal in `dir`, if there is one.
 ///
 /// # Errors
 ///
 /// The underlying I/O error.
-pub fn remove(fs: &dyn Fs, dir: &Path, durable: bool) -> io::Result<()> {
+pub fn remove(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     match fs.remove_file(&dir.join(layout::CONSUMER_JOURNAL)) {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        Ok(()) if durable => fs.sync_dir(dir),
-        removed => removed,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| fs.sync_dir(dir)),
     }
 }

@@ -1,10 +1,11 @@
-use super::tests::{SECOND_NS, STATE, disk, open, open_as, ring, rings};
+use super::tests::{SECOND_NS, STATE, disk, open, open_logged, ring, rings, sync_log};
 use super::*;
 use crate::base::fs::{CrashFs, Fault};
 use crate::config::jetstream::StoreCipher;
 use crate::model::{Pending, SequencePair};
 use crate::store::consumer::changes::Message;
 use crate::store::file::consumers;
+use crate::store::redo::tests::replayed;
 
 const FOLDER: &str = "/js/S/obs/C";
 const JOURNAL: &str = "/js/S/obs/C/o.log";
@@ -40,15 +41,23 @@ fn replace_state(store: &mut FileConsumerStore, state: &ConsumerState) -> Result
 }
 
 /// A consumer with `state(pending, acked)`, whose state file has no acknowledgement.
-fn made(fs: &CrashFs, keys: Option<&KeyRing>, pending: u64, acked: u64) -> FileConsumerStore {
-    let mut store = open(fs, keys).unwrap();
+fn running(fs: &CrashFs, keys: Option<&KeyRing>, pending: u64, acked: u64) -> FileConsumerStore {
+    let mut store = open_logged(fs, keys).unwrap();
     replace_state(&mut store, &state(pending, 0)).unwrap();
     (1..=acked).for_each(|seq| store.append(&ack(pending, seq)).unwrap());
+    sync_log(&store).unwrap();
     store
+}
+
+/// Leaves such a consumer with its journal in a file, as a start does after a kill.
+fn made(fs: &CrashFs, keys: Option<&KeyRing>, pending: u64, acked: u64) {
+    running(fs, keys, pending, acked);
+    replayed(fs.clone());
 }
 
 /// The state that a server finds. The `store` commands must find the same.
 fn found(fs: &CrashFs, keys: Option<&KeyRing>) -> ConsumerState {
+    replayed(fs.clone());
     let looked_at = consumers::consumer(fs, Path::new(FOLDER), "S", "C", keys).state.unwrap();
     assert_eq!(open(fs, keys).unwrap().core().unwrap().state(), &looked_at);
     looked_at
@@ -73,47 +82,39 @@ fn len(fs: &CrashFs, path: &str) -> u64 {
 fn the_bytes_of_an_acknowledgement_do_not_grow_with_the_state() {
     for pending in [1_000, 10_000] {
         let fs = disk();
-        let mut store = made(&fs, None, pending, 1);
-        let (mut written, mut longest) = (0, 0);
-        for seq in 2..=48_000 {
-            let before = len(&fs, JOURNAL);
-            store.durable = false;
-            store.append(&ack(pending, seq)).unwrap();
-            let after = len(&fs, JOURNAL);
-            written += after.checked_sub(before).unwrap_or_else(|| len(&fs, STATE));
-            longest = longest.max(after);
-        }
-        assert!(written < 48_000 * 80, "{written} bytes");
-        assert!(longest < written * 3 / 4, "the journal is folded into the state file");
-        assert_eq!(found(&fs.kill(), None), state(pending, 48_000));
+        made(&fs, None, pending, 1_000);
+        assert!((1_000..1_000 * 80).contains(&len(&fs, JOURNAL)));
+        assert_eq!(found(&fs.kill(), None), state(pending, 1_000));
     }
 }
 
 #[test]
-fn the_state_file_is_whole_after_a_stop_or_a_step_back() {
+fn the_state_file_is_whole_after_a_stop() {
     let fs = disk();
-    let mut store = made(&fs, None, 2_000, 4);
+    let mut store = running(&fs, None, 2_000, 4);
     assert_eq!((in_state_file(&fs), store.foldable()), (state(2_000, 0), None));
     store.stop().unwrap();
     assert_eq!((in_state_file(&fs), len(&fs, JOURNAL)), (state(2_000, 4), 0));
-
-    let mut store = made(&fs, None, 3, 3);
-    store.flush().unwrap();
-    let back = Changes { delivered: state(3, 3).delivered, ..Changes::default() };
-    store.append(&back).unwrap();
-    assert_eq!(in_state_file(&fs).ack_floor.stream_seq, 0);
 }
 
 #[test]
-fn a_crash_at_any_operation_loses_nothing_that_was_written() {
-    for (keys, durable) in rings().into_iter().zip([true, true, false]).chain([(None, false)]) {
+fn a_step_back_outlasts_a_power_cut() {
+    let fs = disk();
+    let mut store = running(&fs, None, 3, 3);
+    store.save(&state(3, 0)).and_then(|()| sync_log(&store)).unwrap();
+    assert!((0..8).all(|seed| acked(&fs.crash(seed), None) == 0));
+}
+
+#[test]
+fn a_crash_at_any_operation_loses_nothing_that_was_synced() {
+    for keys in rings() {
         let keys = keys.as_ref();
-        // Returns the last acknowledgement that was written.
+        // Returns the last acknowledgement that was synced.
         let act = |fs: &CrashFs| {
-            let Ok(mut store) = open_as(fs, keys, durable) else { return 3 };
+            let Ok(mut store) = open_logged(fs, keys) else { return 3 };
             let write = |seq: &u64| match seq {
                 7 => store.append(&ack(3, 7)).and_then(|()| store.flush()).is_ok(),
-                _ => store.append(&ack(3, *seq)).is_ok(),
+                _ => store.append(&ack(3, *seq)).and_then(|()| sync_log(&store)).is_ok(),
             };
             (4..=10).take_while(write).last().unwrap_or(3)
         };
@@ -124,12 +125,7 @@ fn a_crash_at_any_operation_loses_nothing_that_was_written() {
             let written = act(&fs);
             assert!((written..=written + 1).contains(&acked(&fs.kill(), keys)), "{n}");
             for after in (0..6).map(|seed| fs.crash(seed)) {
-                let synced = match written {
-                    _ if durable => written,
-                    7.. => 7,
-                    _ => 3,
-                };
-                assert!((synced..=written + 1).contains(&acked(&after, keys)), "{n}");
+                assert!((written..=written + 1).contains(&acked(&after, keys)), "{n}");
             }
             if written == 10 {
                 break;
@@ -144,10 +140,11 @@ fn changes_that_were_not_written_are_written_with_the_next() {
         // The write and the sync.
         for n in 1..=2 {
             let fs = disk();
-            let mut store = made(&fs, None, 3, 3);
+            let mut store = running(&fs, None, 3, 3);
             fs.fail_at(n, fault);
-            assert!(store.append(&ack(3, 4)).is_err(), "{n}");
+            assert!(store.append(&ack(3, 4)).and_then(|()| sync_log(&store)).is_err(), "{n}");
             (5..=6).for_each(|seq| store.append(&ack(3, seq)).unwrap());
+            sync_log(&store).unwrap();
             assert_eq!(acked(&fs.crash(n), None), 6);
         }
     }
@@ -207,29 +204,31 @@ fn a_journal_goes_on_after_a_restart_and_after_its_torn_end() {
     fs.truncate(Path::new(JOURNAL), len(&fs, JOURNAL) - 1).unwrap();
     let damage = || consumers::consumer(&fs, Path::new(FOLDER), "S", "C", None).journal_damage;
     assert!(damage().is_some());
-    open_as(&fs, None, false).unwrap().save(&state(3, 6)).unwrap();
-    assert_eq!((in_state_file(&fs), damage(), acked(&fs, None)), (state(3, 0), None, 6));
+    let mut store = open_logged(&fs, None).unwrap();
+    store.save(&state(3, 6)).and_then(|()| sync_log(&store)).unwrap();
+    assert_eq!((in_state_file(&fs), acked(&fs.crash(1), None)), (state(3, 0), 6));
+    store.stop().unwrap();
+    assert_eq!(damage(), None);
 }
 
 #[test]
 fn a_journal_goes_on_if_there_is_no_room_for_a_fold() {
     let fs = disk();
-    made(&fs, None, 3, 3);
-    let mut store = open_as(&fs, None, false).unwrap();
+    let mut store = running(&fs, None, 3, 3);
     store.append(&ack(3, 4)).unwrap();
     fs.fail_at(2, Fault::NoSpace);
     assert!(store.flush().is_err());
     assert!((0..8).all(|seed| acked(&fs.crash(seed), None) == 4));
-    store.append(&ack(3, 5)).unwrap();
-    assert_eq!((in_state_file(&fs), acked(&fs, None)), (state(3, 0), 5));
+    store.append(&ack(3, 5)).and_then(|()| sync_log(&store)).unwrap();
+    assert_eq!((in_state_file(&fs), acked(&fs.kill(), None)), (state(3, 0), 5));
 }
 
 #[test]
 fn a_journal_that_was_folded_is_no_damage() {
     let fs = disk();
-    let mut store = made(&fs, None, 3, 4);
+    made(&fs, None, 3, 4);
     let journal = fs.read(Path::new(JOURNAL)).unwrap();
-    store.flush().unwrap();
+    open(&fs, None).unwrap().flush().unwrap();
     fs.write(Path::new(JOURNAL), &journal, 0).unwrap();
     assert_eq!(consumers::consumer(&fs, Path::new(FOLDER), "S", "C", None).journal_damage, None);
     assert_eq!(acked(&fs, None), 4);

@@ -29,7 +29,7 @@ pub const STREAMS: &str = "streams";
 pub const MESSAGES: &str = "msgs";
 /// Folder of the system account with a folder for each Raft group.
 pub const GROUPS: &str = "_js_";
-/// Folder of the system account with the log that all Raft groups share.
+/// Folder of the system account with the server's log.
 pub const SHARED_LOG: &str = "_wal_";
 /// Folder of an account with orphans and damaged logs, for an operator to look at.
 pub const SET_ASIDE: &str = "set_aside";
@@ -73,6 +73,8 @@ pub(crate) const LENGTHS: &str = "lengths.db";
 pub const CONSUMER_STATE: &str = "o.dat";
 /// Changes of a consumer's state that are not in [`CONSUMER_STATE`] yet.
 pub const CONSUMER_JOURNAL: &str = "o.log";
+/// In a cluster, tells a stream or consumer from its successor of the same name.
+pub const IDENTITY: &str = "identity.idx";
 const DAMAGED: &str = ".damaged";
 
 /// The path of a block.

@@ -26,7 +26,7 @@
 //! | [`convert`] | converts a directory to the configured key and cipher |
 //! | [`consumer_store`] | the directory of a running consumer |
 //! | `journal` | the changes of a consumer's state since it was written whole |
-//! | `consumer_syncs` | syncs the consumers of a server, in rounds |
+//! | `consumer_syncs` | writes the files of a server's consumers, in rounds |
 
 pub mod adopt;
 pub mod block;

@@ -9,19 +9,21 @@
 //! | `record.rs` | the bytes of records |
 //! | `segment.rs` | the files, their keys, and reading them |
 //! | `index.rs` | where the live records are |
-//! | `writer.rs` | appending |
+//! | `writer.rs` | appending to the buffer |
+//! | `output.rs` | writing and syncing; errors |
 //! | `busy.rs` | which logs a power cut puts in doubt |
 //! | `witness.rs` | a copy of the last mark |
 //! | `recover.rs` | opening; torn ends and damage |
 //! | `check.rs` | finding damage without a change |
 //! | `reclaim.rs` | new segments, and the removal of old ones |
 //!
-//! The first failed write or sync is final: all later ones fail, too. There is no thread or timer;
-//! the owner calls [`Wal::sync`], [`Wal::rest`] and [`Wal::reclaim`].
+//! A change is only a copy into a buffer. There is no thread or timer; the owner
+//! calls [`Wal::sync`], [`Wal::rest`] and [`Wal::reclaim`].
 
 mod busy;
 mod check;
 mod index;
+mod output;
 mod reclaim;
 mod record;
 mod recover;
@@ -35,13 +37,15 @@ use crate::base::lock::{Guard, Mutex};
 use crate::base::sorted::SortedMap;
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
+use index::Location;
+use output::Output;
 use reclaim::Waste;
 use record::{Kind, Operation};
-use segment::Reader;
-use std::io::{self, ErrorKind};
+use segment::{Reader, Segment};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 use tokio::sync::Notify;
 use witness::Witness;
 use writer::{Body, Writer};
@@ -66,7 +70,7 @@ pub struct Options {
     pub segment_len: u64,
     /// Whether entries are synced before they are acknowledged.
     pub always_synced: bool,
-    /// The machine's current boot id ([`crate::base::host::boot_id`]).
+    /// Identifies the cache that unsynced writes go to ([`crate::base::host::cache_id`]).
     pub boot: Option<[u8; 16]>,
 }
 
@@ -138,6 +142,14 @@ pub struct Wal {
     filled: Notify,
     /// Held during a sync, so that the threads which wait share the next one.
     syncing: Mutex<Witness>,
+    /// Held during a write.
+    output: Mutex<Output>,
+    /// See [`Wal::position`], [`Wal::synced`] and [`Wal::is_failing`].
+    position: AtomicU64,
+    synced: AtomicU64,
+    is_failing: AtomicBool,
+    /// See [`Wal::is_crowded`].
+    is_crowded: AtomicBool,
     writer: Mutex<Writer>,
     /// The values of [`Wal::put_later`].
     later: Mutex<SortedMap<(LogId, u8), Vec<u8>>>,
@@ -147,6 +159,13 @@ impl Wal {
     /// The names of all logs.
     pub fn names(&self) -> Vec<String> {
         self.writer.lock().names.keys().cloned().collect()
+    }
+
+    /// The names that begin with `prefix`.
+    pub fn names_with(&self, prefix: &str) -> Vec<String> {
+        let writer = self.writer.lock();
+        let from_there = writer.names.range(prefix.to_owned()..).map(|(name, _)| name);
+        from_there.take_while(|name| name.starts_with(prefix)).cloned().collect()
     }
 
     /// The log of this name.
@@ -174,8 +193,13 @@ impl Wal {
 
     /// Removes the log of this name, if there is one.
     pub fn delete(&self, name: &str) -> Result<(), FileError> {
+        self.find(name).map_or(Ok(()), |log| self.delete_own(name, log))
+    }
+
+    /// Removes a log, unless another one has taken its name.
+    pub fn delete_own(&self, name: &str, log: LogId) -> Result<(), FileError> {
         let mut writer = self.writer.lock();
-        if let Some(&log) = writer.names.get(name) {
+        if writer.names.get(name) == Some(&log) {
             writer.push(Operation { kind: Kind::Delete, log, number: 0 }, Some(Body::default()))?;
             writer.names.remove(name);
         }
@@ -184,7 +208,7 @@ impl Wal {
 
     /// Adds an entry.
     pub fn append(&self, log: LogId, index: u64, entry: &[u8]) -> Result<Appended, FileError> {
-        self.append_entry(log, index, entry, false)
+        self.append_entry(log, index, Body::new(entry), false)
     }
 
     /// Adds an entry that leaves an idle log at rest, and then needs a sync. So an election, or another
@@ -195,26 +219,35 @@ impl Wal {
         index: u64,
         entry: &[u8],
     ) -> Result<Appended, FileError> {
-        self.append_entry(log, index, entry, true)
+        self.append_entry(log, index, Body::new(entry), true)
+    }
+
+    /// Like [`Wal::append_upkeep`], for an entry in two parts.
+    pub fn append_joined(
+        &self,
+        log: LogId,
+        index: u64,
+        parts: [&[u8]; 2],
+    ) -> Result<(), FileError> {
+        self.append_entry(log, index, Body::joined(parts), true).map(drop)
     }
 
     fn append_entry(
         &self,
         log: LogId,
         index: u64,
-        entry: &[u8],
+        entry: Body<'_>,
         is_upkeep: bool,
     ) -> Result<Appended, FileError> {
-        let entry = Body::new(entry);
         let mut writer = self.writer.lock();
         let bytes = writer.change(Kind::Entry, log, index, entry)?;
         if writer.end().offset >= self.segment_len() {
             self.filled.notify_one();
         }
-        Ok(Appended {
-            bytes,
-            needs_sync: is_upkeep && !writer.busy.has(log) || !writer.note_busy(log),
-        })
+        let needs_sync = is_upkeep && !writer.busy.has(log) || !writer.note_busy(log);
+        let buffered = writer.buffered();
+        drop(writer);
+        self.make_room(buffered).map(|()| Appended { bytes, needs_sync })
     }
 
     /// Sets a value.
@@ -264,13 +297,26 @@ impl Wal {
     }
 
     fn read(&self, kind: Kind, log: LogId, number: u64) -> Result<Stored, FileError> {
-        let mut writer = self.whole_writer()?;
+        let writer = self.whole_writer()?;
         let Some(at) = writer.index.find(Operation { kind, log, number }) else {
             return Ok(Stored::Missing);
         };
-        let segment = writer.segment_of(at)?;
+        let content = match writer.buffered_record(at) {
+            Some(bytes) => Reader::unwritten(writer.active(), at, bytes).content(at),
+            None => Reader::exact(&*self.written_segment(writer, at)?).content(at),
+        };
+        Ok(content?.map_or(Stored::Damaged, Stored::Sound))
+    }
+
+    /// The segment of a live record, once its file has that.
+    fn written_segment(
+        &self,
+        writer: Guard<'_, Writer>,
+        at: Location,
+    ) -> Result<Arc<Segment>, FileError> {
+        let (segment, is_written) = (writer.segment_of(at), at.position() < writer.written);
         drop(writer);
-        Ok(Reader::exact(&segment).content(at)?.map_or(Stored::Damaged, Stored::Sound))
+        if is_written { Ok(segment) } else { self.flush().map(|()| segment) }
     }
 
     /// The entries of a log, if it has any. Takes time in proportion to their number.
@@ -298,55 +344,17 @@ impl Wal {
         self.change(Kind::Value, log, LOSS, &[])
     }
 
-    /// Writes all changes, so that they survive the end of the process.
-    pub fn flush(&self) -> Result<(), FileError> {
-        self.whole_writer()?.flush()
-    }
-
     /// Puts the logs to rest that have had no entry since the last call, so that a power cut leaves them
     /// in no doubt. Returns whether a sync is needed, for that or for any change. Never waits for the disk.
     pub fn rest(&self) -> bool {
+        let output = self.output.lock_within(Duration::ZERO);
         let Some(mut writer) = self.writer.lock_within(LONG_STEP_TIME) else { return true };
         let synced = writer.mark.synced;
         writer.busy.rest(synced);
-        !writer.is_synced() || !self.later.lock().is_empty()
-    }
-
-    /// Makes all changes so far survive a power cut. Others can append meanwhile. Blocks.
-    pub fn sync(&self) -> Result<(), FileError> {
-        let wanted = self.whole_writer()?.changed;
-        let mut witness = self.syncing.lock();
-        let mut writer = self.writer.lock();
-        if writer.busy.needs_mark() {
-            writer.push_mark()?;
-        } else if wanted <= writer.mark.synced {
-            return Ok(());
+        if let Some(mut output) = output.filter(|_| writer.is_synced() && writer.is_flushed()) {
+            output.spare = Vec::new();
+            writer.shrink();
         }
-        writer.flush()?;
-        let sealed = writer.sealed.range(writer.mark.synced.segment..).map(|(_, (it, _))| it);
-        let (segments, end): (Vec<_>, _) =
-            (sealed.chain([&writer.active]).cloned().collect(), writer.end());
-        drop(writer);
-        let synced = segments.iter().try_for_each(|segment| segment.file.sync_data());
-        let mut writer = self.writer.lock();
-        synced.map_err(|e| writer.fail(e))?;
-        writer.mark.synced = end;
-        // This mark needs no sync of its own: without it, recovery only knows less.
-        let (at, mark) = (writer.end(), writer.push_mark()?);
-        drop(writer);
-        witness.write(self.env.fs(), &self.options.dir, at, mark);
-        Ok(())
-    }
-
-    /// Syncs, and refuses all later changes. Reading goes on. Blocks.
-    pub fn close(&self) -> Result<(), FileError> {
-        let mut waste = self.reclaiming.lock();
-        self.sync()?;
-        // The next start would remove it, too.
-        _ = self.remove_spare(&mut waste);
-        let mut writer = self.writer.lock();
-        writer.flush()?;
-        writer.fail(io::Error::new(ErrorKind::BrokenPipe, "the log is closed"));
-        Ok(())
+        !writer.is_synced() || !self.later.lock().is_empty()
     }
 }

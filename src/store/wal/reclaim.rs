@@ -10,7 +10,7 @@
 //! shrink with it, and so does what may be live.
 
 use super::Wal;
-use super::segment::{Reader, Segment};
+use super::segment::{Active, Reader, Segment};
 use super::writer::{Body, Writer};
 use crate::base::Mono;
 use crate::base::sorted::{Sort as _, SortedMap, SortedSet};
@@ -64,6 +64,11 @@ impl Wal {
         if self.env.space().admits(0) { LIVE_MAX.min(self.budget() / 2) } else { 0 }
     }
 
+    /// Whether half of [`Wal::live_max`] was live when space was last looked at.
+    pub fn is_crowded(&self) -> bool {
+        self.is_crowded.load(Ordering::Relaxed)
+    }
+
     /// Has what was removed so far leave the disk within seconds.
     pub fn erase_removed(&self) {
         self.erases.store(true, Ordering::Relaxed);
@@ -88,8 +93,9 @@ impl Wal {
 
     /// Ends a full segment and frees space. Call it a few times a second. Blocks.
     pub fn reclaim(&self, now: Mono) -> Result<(), FileError> {
-        let (mut waste, mut writer) = (self.reclaiming.lock(), self.writer.lock());
-        writer.flush()?;
+        let mut waste = self.reclaiming.lock();
+        self.flush()?;
+        let writer = self.writer.lock();
         let (last, end) = (self.last_to_retire(&writer, &mut waste, now), writer.end());
         drop(writer);
         if waste.is_spare_overdue(now) {
@@ -135,17 +141,17 @@ impl Wal {
         waste: &mut Waste,
         spare: Option<(PathBuf, Mono)>,
     ) -> Result<(), FileError> {
-        let (fs, dir, keys) = (self.env.fs(), &self.options.dir, self.options.keys.as_deref());
         let (spare, until) = spare.unzip();
-        let next = Segment::create(&self.env, dir, previous, keys, spare.as_deref())?;
-        let (sealed, len) = match next.0.publish(fs, dir) {
+        let next = Active::create(&self.env, &self.options, previous, spare.as_deref())?;
+        let (sealed, len) = match next.0.segment.publish(self.env.fs(), &self.options.dir) {
             // Another try would make a second segment of this number.
             Err(FileError::Io { source, .. }) => Err(self.writer.lock().fail(source)),
             published => published.and_then(|()| self.writer.lock().roll(next)),
         }?;
         waste.reused_until = until;
+        self.flush()?;
         // The old bytes that it has not overwritten.
-        if sealed.is_reused {
+        if sealed.is_reused() {
             sealed.file.set_len(len).map_err(|e| sealed.error(e))
         } else {
             Ok(())
@@ -170,6 +176,7 @@ impl Wal {
         }
         let live = index.live();
         space.set_owed(live);
+        self.is_crowded.store(live > self.live_max() / 2, Ordering::Relaxed);
         let mut limit = DEAD_FOR_MAX.min(DEAD_FOR_MIN + Duration::from_secs(live >> 20));
         if waste.erased.is_some() || !space.admits(0) {
             limit /= HURRY;
@@ -202,7 +209,7 @@ impl Wal {
         logs.into_iter().for_each(|log| self.writer.lock().index.collect(log, last, &mut live));
         live.order_by_key(|(at, _)| *at);
         for records in live.chunk_by(|a, b| a.0.segment == b.0.segment) {
-            let segment = self.writer.lock().segment_of(records[0].0)?;
+            let segment = self.written_segment(self.writer.lock(), records[records.len() - 1].0)?;
             let mut reader = Reader::sequential(&segment);
             for (at, operation) in records {
                 let content = reader.content(*at)?;
@@ -211,6 +218,9 @@ impl Wal {
                     writer.push(*operation, content.as_deref().map(Body::new))?;
                     damaged.extend(content.is_none().then_some(at.segment));
                 }
+                let buffered = writer.buffered();
+                drop(writer);
+                self.make_room(buffered)?;
             }
         }
         Ok(damaged)

@@ -19,9 +19,11 @@ const MAGIC: [u8; 2] = *b"WL";
 /// segments end.
 pub const RESUMES: u64 = 0;
 
-/// The numbers of the first [`Kind::Begin`]: of a new file, and of one with a [`Kind::Tail`].
+/// The numbers of the first [`Kind::Begin`]: of a file that ends with its records, and of those in which old
+/// bytes or zeros follow a [`Kind::Tail`].
 pub const FORMAT: u64 = 1;
 pub const FORMAT_REUSED: u64 = 2;
+pub const FORMAT_FILLED: u64 = 3;
 
 /// What a record means, and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +45,7 @@ pub enum Kind {
     Trim,
     /// Removes the log.
     Delete,
-    /// Stands for the end of a file that is used again, and whose old bytes follow. Each write replaces it.
+    /// Stands for the end of a file in which old bytes or zeros follow. Each write replaces it.
     Tail,
 }
 
@@ -131,7 +133,7 @@ impl Header {
 /// Follows each sync. It lets recovery tell a torn end from damage, and whose records are lost.
 #[derive(Clone, Debug, Default)]
 pub struct Mark {
-    /// The machine's boot id.
+    /// See [`super::Options::boot`].
     pub boot: Option<[u8; 16]>,
     /// Whether entries are synced before they are acknowledged.
     pub always_synced: bool,

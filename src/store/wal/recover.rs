@@ -10,8 +10,8 @@
 //! concerns only its own record. For lost headers, the next mark tells whose they may have been.
 
 use super::index::{Index, Location};
-use super::record::{FORMAT_REUSED, HEADER_LEN, Kind, Mark, Operation, Position, RESUMES};
-use super::segment::{self, Reader, Segment, UNPUBLISHED};
+use super::record::{FORMAT, HEADER_LEN, Kind, Mark, Operation, Position, RESUMES};
+use super::segment::{self, Active, Reader, Segment, UNPUBLISHED};
 use super::witness::Witness;
 use super::writer::{Body, Writer};
 use super::{LOSS, LogId, Loss, NAME, Options, Wal};
@@ -54,7 +54,7 @@ impl Scan {
         let (mut reader, mut is_in_hole) = (Reader::sequential(segment), false);
         let mut at = Position { segment: segment.number, offset: 0 };
         self.last_segment = segment.number;
-        let (mut is_reused, mut sound_end) = (false, at);
+        let (mut has_tail, mut sound_end) = (false, at);
         while at.offset + HEADER_LEN as u64 <= len {
             let Some(header) = reader.header(at.offset)? else {
                 if !std::mem::replace(&mut is_in_hole, true) {
@@ -80,7 +80,7 @@ impl Scan {
                     let end = body.and_then(|body| Position::decode(&mut Cursor::new(body)));
                     end.into_iter().for_each(|end| self.skip(end, segment.number));
                 }
-                Kind::Begin => is_reused = header.operation.number == FORMAT_REUSED,
+                Kind::Begin => has_tail = header.operation.number != FORMAT,
                 Kind::Tail => {
                     self.open_ends.push(at);
                     return Ok(());
@@ -97,8 +97,8 @@ impl Scan {
             }
             at.offset += record.size();
         }
-        if is_reused {
-            // The write that would have ended in a tail was interrupted, and old bytes follow.
+        if has_tail {
+            // The write that would have ended in a tail was interrupted, and old bytes or zeros follow.
             at = sound_end;
             self.flaws.retain(|flawed, _| *flawed < at);
             self.records.retain(|(record, _)| record.position() < at);
@@ -216,7 +216,7 @@ impl Wal {
         segments.iter_mut().try_for_each(|(segment, _)| segment.read_beginning(keys))?;
         let mut index = Index::default();
         scan.records.drain(..).for_each(|(at, operation)| index.apply(operation, at));
-        let reused = segments.iter().filter(|(segment, _)| segment.is_reused);
+        let reused = segments.iter().filter(|(segment, _)| segment.is_reused());
         reused.for_each(|(segment, _)| index.note_dead(segment.number));
         let losses = scan.losses(index.logs(), is_rebooted);
         let flawed = scan.flaws.iter().filter(|(_, flaw)| **flaw != Flaw::Incomplete);
@@ -229,7 +229,7 @@ impl Wal {
         let kept_end = scan.open_ends.iter().min().zip(scan.marks.last());
         let kept_end =
             kept_end.filter(|_| is_short && damaged.is_empty() && segments.iter().all(has_key));
-        let new = Segment::create(env, &options.dir, scan.last_segment, keys, None)?;
+        let new = Active::create(env, &options, scan.last_segment, None)?;
         let mut writer = Writer::new(index, new, &options);
         writer.sealed =
             segments.into_iter().map(|(it, len)| (it.number, (Arc::new(it), len))).collect();
@@ -243,6 +243,11 @@ impl Wal {
             erases: false.into(),
             filled: Default::default(),
             syncing: Mutex::new(Rank::WalSync, Witness::default()),
+            output: Mutex::new(Rank::WalOutput, Default::default()),
+            position: 0.into(),
+            synced: 0.into(),
+            is_failing: false.into(),
+            is_crowded: false.into(),
             writer: Mutex::new(Rank::Wal, writer),
             later: Mutex::new(Rank::Leaf, Default::default()),
         };
@@ -301,10 +306,10 @@ impl Wal {
 
     /// Makes the new segment count.
     fn publish(&self) -> Result<(), FileError> {
-        let mut writer = self.writer.lock();
-        writer.flush()?;
-        writer.active.publish(self.env.fs(), &self.options.dir)?;
-        writer.mark.synced = writer.end();
+        self.flush()?;
+        let (mut output, mut writer) = (self.output.lock(), self.writer.lock());
+        writer.active().publish(self.env.fs(), &self.options.dir)?;
+        (writer.mark.synced, output.keeps_unsynced) = (writer.end(), self.options.always_synced);
         Ok(())
     }
 

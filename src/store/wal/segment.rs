@@ -1,7 +1,8 @@
 //! The files of the log, `<number>.<random digits>.wal`.
 
+use super::Options;
 use super::index::Location;
-use super::record::{FORMAT, FORMAT_REUSED, HEADER_LEN, Header, Kind, Operation};
+use super::record::{FORMAT, FORMAT_FILLED, FORMAT_REUSED, HEADER_LEN, Header, Kind, Operation};
 use crate::base::Env;
 use crate::base::fs::{File, Fs, OpenMode};
 use crate::store::file::crypt::{AssetKey, KeyRing};
@@ -9,24 +10,38 @@ use crate::store::file::files::FileError;
 use crate::store::file::hash::KeyedHash;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The name of a segment until it is published.
 pub const UNPUBLISHED: &str = "new.tmp";
 /// Sequential readers take this much at once.
 const READ_AHEAD: usize = 256 << 10;
+/// A file is filled with at least this many zeros at a time. A longer write gets none, since it takes
+/// about as long as the change of the file's length.
+const FILL_MIN: u64 = 32 << 10;
 
 /// An open segment.
 #[derive(Debug)]
 pub struct Segment {
     pub number: u32,
     pub path: PathBuf,
-    pub file: Box<dyn File>,
+    pub file: Arc<dyn File>,
     pub hash: KeyedHash,
-    /// Encrypts bodies by their offset. No offset is written twice, since each start begins a segment.
+    /// Encrypts bodies by their offset. No offset gets two records, since each start begins a segment.
     pub key: Option<AssetKey>,
-    /// Whether it overwrites the file of a retired segment. That spares the system new pages and blocks. The old
-    /// records do not match the new hash.
-    pub is_reused: bool,
+    /// The number of its first record.
+    format: u64,
+}
+
+/// The segment that takes new records.
+#[derive(Debug)]
+pub struct Active {
+    pub segment: Arc<Segment>,
+    /// The file, for writing. It bypasses the system's cache if each write is synced anyway.
+    file: Arc<dyn File>,
+    /// The length of the file, with its old bytes or zeros.
+    filled: AtomicU64,
 }
 
 fn name(path: &Path) -> &str {
@@ -40,48 +55,82 @@ pub fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<(u32, PathBuf)>, FileError> {
     Ok(paths.into_iter().filter_map(|path| Some((number(&path)?, path))).collect())
 }
 
-impl Segment {
-    /// Creates the segment after `previous`, in the `spare` file if there is one, and returns its length, too.
-    /// Recovery ignores it until [`Segment::publish`].
+impl Active {
+    /// Creates the segment after `previous`, in the `spare` file if there is one, and returns the end of its
+    /// first record, too. Recovery ignores it until [`Segment::publish`].
     pub fn create(
         env: &Env,
-        dir: &Path,
+        options: &Options,
         previous: u32,
-        keys: Option<&KeyRing>,
         spare: Option<&Path>,
     ) -> Result<(Self, u64), FileError> {
+        let (fs, dir, keys) = (env.fs(), &options.dir, options.keys.as_deref());
         let exhausted = || FileError::io(dir)(io::Error::other("no segment number is left"));
         let (number, mut salt) = (previous.checked_add(1).ok_or_else(exhausted)?, [0; 8]);
         env.entropy(&mut salt);
         let name = format!("{number:010}.{}.wal", data_encoding::HEXLOWER.encode(&salt));
         let (key, body) = keys.map(|keys| keys.create(&name, &mut |buf| env.entropy(buf))).unzip();
         let (body, hash) = (body.unwrap_or_default(), KeyedHash::named(&name));
-        let is_reused = spare.is_some();
+        let format = match spare {
+            Some(_) => FORMAT_REUSED,
+            None if options.always_synced => FORMAT_FILLED,
+            None => FORMAT,
+        };
         let header = Header {
-            operation: Operation::general(
-                Kind::Begin,
-                if is_reused { FORMAT_REUSED } else { FORMAT },
-            ),
+            operation: Operation::general(Kind::Begin, format),
             is_encrypted: false,
             len: body.len() as u32,
             checksum: crc32c::crc32c(&body),
         };
-        let (aside, begin) =
+        let (aside, mut begin) =
             (dir.join(UNPUBLISHED), [&header.encode(&hash, 0)[..], &body].concat());
-        let (fs, len) = (env.fs(), begin.len() as u64);
-        let mode =
-            OpenMode { append: !is_reused, write: is_reused, pinned: true, ..OpenMode::default() };
-        let file = match spare {
-            None => fs.write(&aside, &begin, 0).and_then(|()| fs.open(&aside, mode)),
+        let create = || {
             // Under its old name, the file must not turn up with other content.
-            Some(spare) => fs.rename(spare, &aside).and_then(|()| {
-                fs.sync_dir(dir)?;
-                let file = fs.open(&aside, mode)?;
-                file.write_at(&[&begin[..], &Header::tail(&hash, len)].concat(), 0).map(|()| file)
-            }),
+            spare
+                .map_or(Ok(()), |spare| fs.rename(spare, &aside).and_then(|()| fs.sync_dir(dir)))?;
+            let (is_new, mode) =
+                (spare.is_none(), OpenMode { write: true, pinned: true, ..OpenMode::default() });
+            let cached: Arc<dyn File> =
+                fs.open(&aside, OpenMode { create: is_new, truncate: is_new, ..mode })?.into();
+            let file = match options.always_synced {
+                true => fs.open(&aside, OpenMode { direct: true, ..mode })?.into(),
+                false => cached.clone(),
+            };
+            let filled = cached.len()?.into();
+            let segment = Segment { number, path: dir.join(name), file: cached, hash, key, format };
+            let active = Self { segment: Arc::new(segment), file, filled };
+            active.write(&mut begin, 0, 0).map(|()| (active, begin.len() as u64))
         };
-        let file = file.map_err(FileError::io(&aside))?;
-        Ok((Self { number, path: dir.join(name), file, hash, key, is_reused }, len))
+        create().map_err(FileError::io(&aside))
+    }
+
+    /// Writes records. A file that has to grow for them gets up to `fill_max` zeros more, so that the next syncs
+    /// change no metadata. `records` is the same afterwards.
+    pub fn write(&self, records: &mut Vec<u8>, offset: u64, fill_max: u64) -> io::Result<()> {
+        if self.segment.format == FORMAT {
+            // Half a record would put the busy logs in doubt.
+            return self
+                .file
+                .write_at(records, offset)
+                .inspect_err(|_| _ = self.file.set_len(offset));
+        }
+        let (len, filled) = (records.len(), self.filled.load(Ordering::Relaxed));
+        records.extend_from_slice(&Header::tail(&self.segment.hash, offset + len as u64));
+        if offset + records.len() as u64 > filled && (len as u64) < FILL_MIN {
+            // The fill doubles, so an idle server writes little.
+            records.resize(records.len() + filled.max(FILL_MIN).min(fill_max) as usize, 0);
+        }
+        let (written, end) = (self.file.write_at(records, offset), offset + records.len() as u64);
+        records.truncate(len);
+        written.map(|()| _ = self.filled.fetch_max(end, Ordering::Relaxed))
+    }
+}
+
+impl Segment {
+    /// Whether it overwrites the file of a retired segment. That spares the system new pages and blocks. The old
+    /// records do not match the new hash.
+    pub fn is_reused(&self) -> bool {
+        self.format == FORMAT_REUSED
     }
 
     /// Syncs a new segment, and gives it its name durably.
@@ -100,9 +149,9 @@ impl Segment {
             number,
             hash: KeyedHash::named(name(&path)),
             path,
-            file,
+            file: file.into(),
             key: None,
-            is_reused: false,
+            format: FORMAT,
         })
     }
 
@@ -110,8 +159,8 @@ impl Segment {
     pub fn read_beginning(&mut self, keys: Option<&KeyRing>) -> Result<(), FileError> {
         let mut reader = Reader::exact(self);
         let Some(header) = reader.header(0)? else { return Ok(()) };
-        let is_reused = header.operation == Operation::general(Kind::Begin, FORMAT_REUSED);
-        if !is_reused && header.operation != Operation::general(Kind::Begin, FORMAT) {
+        let Operation { kind, number: format, .. } = header.operation;
+        if kind != Kind::Begin || !(FORMAT..=FORMAT_FILLED).contains(&format) {
             return Err(self.error(io::Error::other("a later release has written this file")));
         }
         if let Some(body) = reader.stored_body(0, &header)?.filter(|body| !body.is_empty()) {
@@ -120,7 +169,7 @@ impl Segment {
             self.key =
                 Some(key.map_err(|source| FileError::Crypt { path: self.path.clone(), source })?);
         }
-        self.is_reused = is_reused;
+        self.format = format;
         Ok(())
     }
 
@@ -139,6 +188,11 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// For a record that is not in the file yet, but in `bytes`.
+    pub fn unwritten(segment: &'a Segment, at: Location, bytes: Vec<u8>) -> Self {
+        Self { segment, ahead: 0, start: at.offset, buffer: bytes }
+    }
+
     /// For one record.
     pub fn exact(segment: &'a Segment) -> Self {
         Self { segment, ahead: 0, start: 0, buffer: Vec::new() }

@@ -1,9 +1,9 @@
-//! Appends records to the newest segment.
+//! Appends records to a buffer, without any I/O. `output.rs` writes them.
 
 use super::busy::Busy;
 use super::index::{Index, Location};
 use super::record::{HEADER_LEN, Header, Kind, Mark, Operation, Position};
-use super::segment::Segment;
+use super::segment::{Active, Segment};
 use super::{LogId, Options};
 use crate::base::fs::reason;
 use crate::base::sorted::SortedMap;
@@ -11,21 +11,37 @@ use crate::store::file::files::FileError;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-/// The buffer is written when it holds this much.
-const BUFFER_MAX: usize = 256 << 10;
-/// A body of this length is written at once, without a copy.
-const LONG_BODY: usize = 32 << 10;
-
-/// The body of a record. All groups share the log's lock, so the checksum is taken before that.
+/// The body of a record, in two parts. All logs share one lock, so the checksum is taken before that.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Body<'a> {
-    bytes: &'a [u8],
+    parts: [&'a [u8]; 2],
     checksum: u32,
 }
 
 impl<'a> Body<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, checksum: crc32c::crc32c(bytes) }
+        Self::joined([&[], bytes])
+    }
+
+    pub fn joined(parts: [&'a [u8]; 2]) -> Self {
+        Self { parts, checksum: crc32c::crc32c_append(crc32c::crc32c(parts[0]), parts[1]) }
+    }
+}
+
+/// Records that follow each other in one segment.
+#[derive(Debug)]
+pub struct Batch {
+    pub to: Arc<Active>,
+    pub offset: u64,
+    pub records: Vec<u8>,
+}
+
+impl Batch {
+    pub fn end(&self) -> Position {
+        Position {
+            segment: self.to.segment.number,
+            offset: self.offset + self.records.len() as u64,
+        }
     }
 }
 
@@ -37,10 +53,12 @@ pub struct Writer {
     pub last_log: LogId,
     /// The earlier segments, with their lengths.
     pub sealed: SortedMap<u32, (Arc<Segment>, u64)>,
-    pub active: Arc<Segment>,
-    /// The length of the active segment's file, which the buffer follows.
-    written: u64,
-    buffer: Vec<u8>,
+    /// The last records of sealed segments, until they are taken.
+    ends: Vec<Batch>,
+    /// Those of the active segment.
+    buffer: Batch,
+    /// The files have all records before this.
+    pub written: Position,
     /// The next mark.
     pub mark: Mark,
     pub busy: Busy,
@@ -51,38 +69,43 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn new(index: Index, (active, written): (Segment, u64), options: &Options) -> Self {
-        let start = Position { segment: active.number, offset: 0 };
+    pub fn new(index: Index, (active, offset): (Active, u64), options: &Options) -> Self {
+        let start = Position { segment: active.segment.number, offset: 0 };
         let Options { boot, always_synced, .. } = *options;
         Self {
             last_log: index.logs().last().copied().unwrap_or(LogId(0)),
             index,
             names: SortedMap::new(),
             sealed: SortedMap::new(),
+            ends: Vec::new(),
+            buffer: Batch { to: Arc::new(active), offset, records: Vec::new() },
+            written: Position { offset, ..start },
             mark: Mark { boot, always_synced, since: start, ..Mark::default() },
             busy: Busy::default(),
-            active: Arc::new(active),
-            written,
-            buffer: Vec::new(),
             changed: start,
             failure: None,
         }
     }
 
-    pub fn end(&self) -> Position {
-        Position { segment: self.active.number, offset: self.written + self.buffer.len() as u64 }
+    /// The segment that takes new records.
+    pub fn active(&self) -> &Arc<Segment> {
+        &self.buffer.to.segment
     }
 
-    /// Fails if an earlier write or sync has.
+    pub fn end(&self) -> Position {
+        self.buffer.end()
+    }
+
+    /// Fails if the log is closed, or has failed for good.
     pub fn check(&self) -> Result<(), FileError> {
         let Some((kind, text)) = &self.failure else { return Ok(()) };
-        Err(self.active.error(io::Error::new(*kind, text.clone())))
+        Err(self.active().error(io::Error::new(*kind, text.clone())))
     }
 
     /// Refuses all further writes.
     pub fn fail(&mut self, error: io::Error) -> FileError {
         self.failure.get_or_insert_with(|| (error.kind(), reason(&error)));
-        self.active.error(error)
+        self.active().error(error)
     }
 
     /// Appends a record. Without a `body`, it reads as damaged, like the record that it replaces.
@@ -92,24 +115,25 @@ impl Writer {
         body: Option<Body<'_>>,
     ) -> Result<Location, FileError> {
         self.check()?;
-        let (is_damaged, mut body, end) = (body.is_none(), body.unwrap_or_default(), self.end());
-        let len = u32::try_from(body.bytes.len())
-            .map_err(|_| self.active.error(ErrorKind::FileTooLarge.into()))?;
-        let (key, mut encrypted) =
-            (self.active.key.as_ref().filter(|_| operation.has_log()), Vec::new());
+        let (is_damaged, end) = (body.is_none(), self.end());
+        let Body { parts, mut checksum } = body.unwrap_or_default();
+        let len = u32::try_from(parts[0].len() + parts[1].len())
+            .map_err(|_| self.active().error(ErrorKind::FileTooLarge.into()))?;
+        let Batch { to, records, .. } = &mut self.buffer;
+        let from = records.len();
+        // The second header is the tail that a write may add.
+        records.reserve(len as usize + 2 * HEADER_LEN);
+        records.extend_from_slice(&[0; HEADER_LEN]);
+        parts.iter().for_each(|part| records.extend_from_slice(part));
+        let (header, body) = records[from..].split_at_mut(HEADER_LEN);
+        let key = to.segment.key.as_ref().filter(|_| operation.has_log());
         if let Some(key) = key {
-            encrypted.extend_from_slice(body.bytes);
-            key.apply(end.offset + HEADER_LEN as u64, &mut encrypted);
-            body = Body::new(&encrypted);
+            key.apply(end.offset + HEADER_LEN as u64, body);
+            checksum = crc32c::crc32c(body);
         }
-        let (body, checksum) = (body.bytes, body.checksum ^ u32::from(is_damaged));
-        let header = Header { operation, is_encrypted: key.is_some(), len, checksum };
-        self.buffer.extend_from_slice(&header.encode(&self.active.hash, end.offset));
-        if body.len() >= LONG_BODY || self.buffer.len() >= BUFFER_MAX {
-            self.write(body)?;
-        } else {
-            self.buffer.extend_from_slice(body);
-        }
+        let checksum = checksum ^ u32::from(is_damaged);
+        let fields = Header { operation, is_encrypted: key.is_some(), len, checksum };
+        header.copy_from_slice(&fields.encode(&to.segment.hash, end.offset));
         let at = Location { segment: end.segment, offset: end.offset, len };
         if operation.has_log() {
             self.index.apply(operation, at);
@@ -128,7 +152,7 @@ impl Writer {
         body: Body<'_>,
     ) -> Result<u64, FileError> {
         if !self.index.has(log) {
-            return Err(self.active.error(io::Error::other("the group's log was deleted")));
+            return Err(self.active().error(io::Error::other("the log was deleted")));
         }
         Ok(self.push(Operation { kind, log, number }, Some(body))?.size())
     }
@@ -160,57 +184,51 @@ impl Writer {
     }
 
     pub fn is_flushed(&self) -> bool {
-        self.buffer.is_empty()
+        self.written == self.end()
     }
 
-    pub fn flush(&mut self) -> Result<(), FileError> {
-        self.check()?;
-        if self.is_flushed() { Ok(()) } else { self.write(&[]) }
+    /// The bytes in the buffer.
+    pub fn buffered(&self) -> usize {
+        self.buffer.records.len()
     }
 
-    /// Writes the buffer, and then `rest`.
-    fn write(&mut self, rest: &[u8]) -> Result<(), FileError> {
-        let written = match rest {
-            _ if self.active.is_reused => {
-                let (len, end) = (self.buffer.len(), self.end().offset + rest.len() as u64);
-                self.buffer.extend_from_slice(rest);
-                self.buffer.extend_from_slice(&Header::tail(&self.active.hash, end));
-                let written = self.active.file.write_at(&self.buffer, self.written);
-                self.buffer.truncate(len);
-                self.buffer.shrink_to(4 * BUFFER_MAX);
-                written
-            }
-            [] => self.active.file.append(&self.buffer),
-            rest => self.active.file.append_vectored(&[&self.buffer, rest]),
-        };
-        if let Err(error) = written {
-            // Half a record would put the busy logs in doubt.
-            _ = self.active.file.set_len(self.written);
-            return Err(self.fail(error));
+    /// A copy of a record, if it is in the buffer.
+    pub fn buffered_record(&self, at: Location) -> Option<Vec<u8>> {
+        let from = at.offset.checked_sub(self.buffer.offset)? as usize;
+        let record = self.buffer.records.get(from..from + at.size() as usize)?;
+        (at.segment == self.active().number).then(|| record.to_vec())
+    }
+
+    /// Moves all buffered records to `out`, and goes on in the memory of `spare`.
+    pub fn take(&mut self, out: &mut Vec<Batch>, spare: &mut Vec<u8>) {
+        out.append(&mut self.ends);
+        if !self.buffer.records.is_empty() {
+            let (to, offset) = (self.buffer.to.clone(), self.end().offset);
+            let next = Batch { to, offset, records: std::mem::take(spare) };
+            out.push(std::mem::replace(&mut self.buffer, next));
         }
-        self.written += (self.buffer.len() + rest.len()) as u64;
-        self.buffer.clear();
-        Ok(())
     }
 
-    /// Continues in a published segment of this length. Returns the last one, with its length.
-    pub fn roll(&mut self, (next, len): (Segment, u64)) -> Result<(Arc<Segment>, u64), FileError> {
+    /// Frees the memory that the buffer does not need now.
+    pub fn shrink(&mut self) {
+        self.buffer.records.shrink_to_fit();
+    }
+
+    /// Continues in a published segment, at this offset. Returns the last one, with its length.
+    pub fn roll(
+        &mut self,
+        (next, offset): (Active, u64),
+    ) -> Result<(Arc<Segment>, u64), FileError> {
         self.push(Operation::general(Kind::End, 0), Some(Body::default()))?;
-        self.flush()?;
-        let full = std::mem::replace(&mut self.active, Arc::new(next));
-        let full = (full, std::mem::replace(&mut self.written, len));
+        let full = (self.active().clone(), self.end().offset);
+        let next = Batch { to: Arc::new(next), offset, records: Vec::new() };
+        self.ends.push(std::mem::replace(&mut self.buffer, next));
         self.sealed.insert(full.0.number, full.clone());
         Ok(full)
     }
 
-    /// The segment from which a live record can be read.
-    pub fn segment_of(&mut self, at: Location) -> Result<Arc<Segment>, FileError> {
-        if let Some((sealed, _)) = self.sealed.get(&at.segment) {
-            return Ok(sealed.clone());
-        }
-        if at.offset >= self.written {
-            self.flush()?;
-        }
-        Ok(self.active.clone())
+    /// The segment of a live record.
+    pub fn segment_of(&self, at: Location) -> Arc<Segment> {
+        self.sealed.get(&at.segment).map_or(self.active(), |(sealed, _)| sealed).clone()
     }
 }

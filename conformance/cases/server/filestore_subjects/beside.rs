@@ -37,7 +37,7 @@ fn messages_and_a_consumer() {
             stream_dir: &dir,
             keys: stream.options.keys.as_deref(),
             entropy: Box::new(move |buf| env.entropy(buf)),
-            durable: false,
+            log: None,
         };
         let config = ConsumerConfig { name: "o22".into(), ..ConsumerConfig::default() };
         let info = FileConsumerInfo { created: Time::ZERO, name: "o22".into(), config };

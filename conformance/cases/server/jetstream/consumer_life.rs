@@ -147,7 +147,7 @@ async fn made_by_an_older_server(cx: Cx) {
         stream_dir: &stream_dir,
         keys: None,
         entropy: Box::new(|_| {}),
-        durable: false,
+        log: None,
     };
     let mut store = FileConsumerStore::open(place, &info).expect("a consumer");
     store.update_config(&info.config).expect("written");

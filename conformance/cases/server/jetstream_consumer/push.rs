@@ -317,7 +317,7 @@ async fn the_last_of_a_subject_and_what_follows(cx: Cx) {
         send(&mut js).await;
         let config = json!({
             "deliver_subject": "d", "filter_subject": "foo.AA", "deliver_policy": "last",
-            "ack_wait": 300 * MS,
+            "ack_wait": 1500 * MS,
         });
         js.consumer("DT", "d33", config).await;
         js.raw.send("SUB d d\r\n").await;

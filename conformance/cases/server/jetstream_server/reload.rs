@@ -98,7 +98,7 @@ async fn off_and_on_again(cx: Cx) {
 
 async fn the_rest_takes_a_restart(cx: Cx) {
     crate::exercises!("config_keys", "jetstream|limits", "jetstream|meta_compact");
-    let on = "max_mem: 2MB, max_file: 8MB";
+    let on = "max_mem: 2MB, max_file: 8MB, sync: '2m'";
     let server = cx.server(&format!("jetstream {{ store_dir: '{{dir}}/js', {on} }}")).await;
     for (more, refusal) in [
         ("domain: d", "JetStreamDomain: old=, new=d"),

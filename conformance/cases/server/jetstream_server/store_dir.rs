@@ -24,8 +24,10 @@ async fn the_log_says_what_starts(cx: Cx) {
     let mut server = cx.server(config).await;
     let dir = cx.dir().join("js/jetstream");
     let log = server.log();
-    let lines: Vec<&str> =
+    let mut lines: Vec<&str> =
         log.lines().filter_map(|line| Some(line.split_once("[INF] ")?.1)).collect();
+    // Only on a slow disk: see `default-sync` in docs/deviations.md.
+    lines.retain(|line| !line.starts_with("A sync of JetStream's disk takes "));
     let from = lines.iter().position(|line| *line == "Starting JetStream").unwrap();
     let until = lines.iter().position(|line| line.ends_with(" to start JetStream")).unwrap();
     let expected = [

@@ -68,7 +68,7 @@ fn mask(value: &mut Value) {
 async fn jetstream_at_a_glance(cx: Cx) {
     crate::exercises!("http_endpoints", "/jsz|config");
     let (server, _js) = filled(&cx).await;
-    let config = json!({
+    let mut config = json!({
         "max_memory": 64_000_000,
         "max_storage": 1_000_000_000,
         "store_dir": cx.dir().join("js/jetstream"),
@@ -78,6 +78,10 @@ async fn jetstream_at_a_glance(cx: Cx) {
         "unique_tag": "az:",
         "strict": true,
     });
+    // See `default-sync` in docs/deviations.md.
+    if !cx.on_upstream() {
+        config["sync_always"] = true.into();
+    }
     let limits = json!({"default_max_consumers": 1000});
     let mut jsz = server.json("/jsz").await;
     let expected = json!({

@@ -99,6 +99,8 @@ impl Shape {
             .map(|(name, _)| *name)
             .collect();
         let mut found: Vec<&str> = object.keys().map(String::as_str).collect();
+        // Only this server has it, and only on a slow disk: see `default-sync` in docs/deviations.md.
+        found.retain(|name| *name != "slow_sync_time");
         if !self.ordered {
             found.sort_unstable();
             expected.sort_unstable();

@@ -13,6 +13,7 @@ const READ: OpenMode = OpenMode {
     truncate: false,
     append: false,
     pinned: false,
+    direct: false,
     mode: 0,
 };
 const CREATE: OpenMode = OpenMode { write: true, create: true, ..READ };

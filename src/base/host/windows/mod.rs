@@ -3,7 +3,7 @@
 mod event_log;
 mod files;
 
-pub use super::not_linux::{allocate, entropy, exchange, sync_file_system};
+pub use super::not_linux::{allocate, bypass_cache, entropy, exchange, mount_id, sync_file_system};
 pub use event_log::EventLog;
 pub use files::*;
 

@@ -196,11 +196,18 @@ impl Turn<'_> {
             payload = b"";
         }
         block.extend_from_slice(b"\r\n");
-        let copy = copies::of_republished(target, &checked.headers);
+        let (own, copy) = (self.account, copies::of_republished(target, &checked.headers));
         let copy = copy.as_ref().map(|(to, headers)| (&**to, &**headers));
         for (to, headers) in [(target, &*block)].into_iter().chain(copy) {
-            let (account, reply) = (&self.account.account, &b""[..]);
-            self.posts.post_unmapped(&Post { account, to, subject: to, reply, headers, payload });
+            let (account, reply) = (&own.account, &b""[..]);
+            self.once_durable().post_unmapped(&Post {
+                account,
+                to,
+                subject: to,
+                reply,
+                headers,
+                payload,
+            });
         }
     }
 }

@@ -152,7 +152,7 @@ impl Stream {
         });
         // A member that applies nothing more would keep every later entry in its log.
         if let Some(refusal) = refusal {
-            self.write_failed(&std::io::Error::other(refusal));
+            self.stop_after(&std::io::Error::other(refusal));
         }
         if has_run { applied } else { Applied::Slow { done } }
     }

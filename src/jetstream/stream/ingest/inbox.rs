@@ -153,8 +153,6 @@ struct Waiting {
     buffered: Queued,
     /// A thread is ingesting.
     is_busy: bool,
-    /// Too much output of the stream waits for a sync.
-    is_refusing: bool,
 }
 
 impl Default for Inbox {
@@ -172,9 +170,6 @@ impl Inbox {
         clock: &Clock,
     ) -> OfferResult {
         let mut waiting = self.0.lock();
-        if waiting.is_refusing {
-            return OfferResult::Full(0);
-        }
         if !waiting.is_busy {
             waiting.is_busy = true;
             return OfferResult::Begin;
@@ -194,11 +189,6 @@ impl Inbox {
         let mut waiting = self.0.lock();
         waiting.is_busy = !waiting.buffered.is_empty();
         waiting.is_busy.then(|| std::mem::take(&mut waiting.buffered))
-    }
-
-    /// Sets whether all offers find the inbox full.
-    pub fn set_refusing(&self, is_refusing: bool) {
-        self.0.lock().is_refusing = is_refusing;
     }
 
     /// Whether a thread is ingesting.

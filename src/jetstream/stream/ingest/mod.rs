@@ -67,17 +67,20 @@ use super::removals::Removals;
 use super::{JsAccount, State, Store, Stream};
 use crate::base::call::Call;
 use crate::base::disk::DiskUse;
+use crate::base::histogram::Underway;
 use crate::base::tally::Held;
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Acknowledger, Arrival, Hears, Post, Posts, Service};
 use crate::jetstream::common::footprint::Footprint;
+use crate::jetstream::common::log::CHECKPOINT_DELAY;
 use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::common::policy::Policy;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group;
-use crate::model::{StorageType, StreamConfig};
+use crate::model::{PersistMode, StorageType, StreamConfig};
 use crate::store::message;
+use crate::store::redo::Redo;
 use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
 use crate::wire::mqtt::domain::{self, Intake};
 use answers::AckFields;
@@ -92,7 +95,6 @@ use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use syncing::Written;
 use timers::{Task, TaskDeadlines};
 
 /// The most messages ingested per hold of the stream's lock.
@@ -144,7 +146,10 @@ pub struct IngestState {
     atomic: atomic::Batches,
     fast: fast::Batches,
     task_deadlines: TaskDeadlines,
-    written: Written,
+    /// The number of turns that have written.
+    writes: u64,
+    /// When the messages arrived that this turn acknowledges, without a Raft group.
+    unacked: Underway,
     /// Set only for a replicated stream.
     pipeline: Option<Box<Pipeline>>,
     /// File maintenance is running.
@@ -167,6 +172,8 @@ struct Turn<'a> {
     removals: &'a mut Removals,
     ingest: &'a mut IngestState,
     posts: &'a mut Posts,
+    /// Set if acknowledgements need not wait for a sync. It takes the output that must.
+    held: Option<Posts>,
     now_ns: i64,
     /// The account's free bytes and the stream's size at the start of the turn.
     room: u64,
@@ -271,8 +278,14 @@ impl Stream {
 
     /// Ingests messages, or queues them for the thread that is already ingesting.
     fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
-        if self.ctx.is_disk_stalled() && self.syncs.get().is_some() {
+        let is_full = || self.account.upgrade().is_some_and(|account| account.is_parking_full());
+        if self.syncs.get().is_some() && (self.ctx.is_disk_stalled() || is_full()) {
             return self.refuse_full(arrivals, posts);
+        }
+        if let Some(error) =
+            self.ctx.log.failure().filter(|_| self.syncs.get().is_some() && !self.is_replicated())
+        {
+            return self.refuse_all(arrivals, b"", &errors::stream_store_failed(error), posts);
         }
         // Dropping the last reference to an account takes locks, so this outlives the inbox's.
         let mut account = None;
@@ -328,14 +341,28 @@ impl Stream {
         if let Some(first) = arrivals.first() {
             inbox::warn_if_over_budget(&account, &Incoming::new(first));
         }
-        let answer = answers::Acks::new(&self.name, "").refusal(&errors::STREAM_TOO_MANY_REQUESTS);
+        let headers = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
+        self.refuse_all(arrivals, headers, &errors::STREAM_TOO_MANY_REQUESTS, posts);
+    }
+
+    /// Refuses messages without a turn, whose answers may have to wait.
+    #[cold]
+    fn refuse_all(
+        &self,
+        arrivals: &[Arrival<'_>],
+        headers: &[u8],
+        error: &ApiError,
+        posts: &mut Posts,
+    ) {
+        let Some(account) = self.account.upgrade() else { return };
+        let answer = answers::Acks::new(&self.name, "").refusal(error);
         for arrival in arrivals.iter().filter(|arrival| !arrival.reply.is_empty()) {
             posts.post_unmapped(&Post {
                 account: &account.account,
                 to: arrival.reply,
                 subject: arrival.reply,
                 reply: b"",
-                headers: b"NATS/1.0 429 Too Many Requests\r\n\r\n",
+                headers,
                 payload: &answer,
             });
         }
@@ -383,7 +410,6 @@ impl Stream {
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
         let options = self.ctx.options.load();
         let mark = posts.mark();
-        let mut parked = Posts::default();
         let state = limit.map_or_else(|| Some(self.lock()), |limit| self.lock_within(limit));
         let Some(mut state) = state else { return false };
         if state.ingest.is_closed {
@@ -392,9 +418,8 @@ impl Stream {
         let ended = group::checked(|| {
             let State { store, readers, removals, ingest } = &mut *state;
             let is_file = matches!(store, Store::File(_));
-            // A replicated stream syncs its Raft log instead.
-            let always = is_file && options.sync_always && ingest.pipeline.is_none();
             let rules = ingest.rules(self);
+            let is_early = !options.sync_always || rules.config.persist_mode == PersistMode::Async;
             // Before the room, so that messages that are stored in between are not missed.
             let proposed_by_others = ingest.proposed_held.of_others() as u64;
             let refuses_ids = ingest.ids_held.bytes() > 0 && ingest.ids_held.has_had_its_share();
@@ -410,7 +435,8 @@ impl Stream {
                 store: store.get_mut(),
                 removals,
                 ingest,
-                posts: if always { &mut parked } else { posts },
+                posts,
+                held: is_early.then(Posts::default),
                 now_ns,
                 room,
                 bytes_before,
@@ -427,38 +453,56 @@ impl Stream {
                 taken: 0,
             };
             work(&mut turn);
-            let wants_sync = turn.finish();
-            let Turn { is_changed, failed, .. } = turn;
+            let mut wants_sync = turn.finish();
+            let Turn { is_changed, mut failed, held, taken, .. } = turn;
             ingest.ids_held.set(store.get().ids().bytes());
-            if failed.is_none() {
-                ingest.check_invariants();
-                ingest.propose_batches(self, posts);
-                ingest.time_acks(&self.ctx, always);
+            ingest.writes += u64::from(is_changed);
+            // A replicated stream has its changes in its Raft log.
+            let is_alone = is_file && ingest.pipeline.is_none();
+            if let Store::File(store) = store
+                && is_alone
+                && is_changed
+                && !is_early
+                && store.redo().is_none()
+            {
+                failed = failed.or_else(|| store.sync().err());
             }
-            let written = &mut ingest.written;
-            written.count += u64::from(is_changed);
-            let mut sync = wants_sync.then_some(written.count);
-            if always && is_changed {
-                readers.hold_back();
-                sync = Some(written.count);
+            let redo = store.redo().filter(|_| is_alone);
+            let position = redo.map_or(0, Redo::position);
+            if position > self.logged() {
+                readers.hold_back(position, store.get());
             }
             if failed.is_some() {
                 // The publishers get no answer, because it is unknown what was stored.
-                parked = Posts::default();
                 posts.undo(mark);
-                written.unacked.clear();
-            } else if always && (is_changed || written.has_parked()) {
-                written.awaited = written.count;
-                written.park(std::mem::take(&mut parked), &self.inbox);
-                sync = Some(written.count);
+                ingest.unacked.clear();
+            } else {
+                ingest.check_invariants();
+                ingest.propose_batches(self, posts);
+                let waits = !self.ctx.log.is_released(position);
+                let acks = ingest.time_acks(&self.ctx, waits && !is_early);
+                match held {
+                    Some(held) if waits => account.send_after_sync(position, held, acks),
+                    None if waits => account.send_after_sync(position, posts.split_off(mark), acks),
+                    held => held.into_iter().for_each(|held| posts.append(held)),
+                }
+                // Also if nobody waits, so that the log's buffer stays short.
+                let is_long = redo.is_some_and(Redo::wants_checkpoint);
+                if waits && (is_long || taken > 0 && !is_early) {
+                    self.ctx.sync_soon(position);
+                }
+                wants_sync |= is_long;
             }
-            if is_file && is_changed && !always {
-                let has_log = ingest.pipeline.is_some();
-                let interval =
-                    if has_log { options.sync_interval } else { options.ack_sync_delay() };
+            if is_file && is_changed {
+                let interval = match redo {
+                    Some(_) => CHECKPOINT_DELAY,
+                    None if is_alone => options.ack_sync_delay(),
+                    None => options.sync_interval,
+                };
                 let interval = i64::try_from(interval.as_nanos()).unwrap_or(i64::MAX);
                 ingest.task_deadlines.plan(Task::Sync, now_ns.saturating_add(interval));
             }
+            let sync = wants_sync.then_some(ingest.writes);
             if is_file && is_changed {
                 let deadlines = &mut ingest.task_deadlines;
                 deadlines.plan(Task::Upkeep, now_ns.saturating_add(upkeep::INTERVAL_NS));
@@ -479,7 +523,6 @@ impl Stream {
             posts.undo(mark);
             return true;
         };
-        posts.append(parked);
         if let (Some(count), Some(syncs)) = (wants_sync, self.syncs.get()) {
             syncs.request(count);
         }
@@ -521,7 +564,8 @@ impl IngestState {
             atomic: atomic::Batches::default(),
             fast: fast::Batches::default(),
             task_deadlines: TaskDeadlines::default(),
-            written: Written::default(),
+            writes: 0,
+            unacked: Underway::default(),
             pipeline: None,
             has_maintenance: false,
             is_closed: false,
@@ -543,7 +587,6 @@ impl IngestState {
         self.is_closed = true;
         self.atomic = atomic::Batches::default();
         self.fast = fast::Batches::default();
-        self.written.close();
         self.ids_held.set(0);
         self.subjects_held.set(0);
         self.footprint.set(0);
@@ -722,6 +765,14 @@ impl Turn<'_> {
         let account = &self.account.account;
         let (to, subject) = (reply, reply);
         self.posts.post_unmapped(&Post { account, to, subject, reply: b"", headers: b"", payload });
+    }
+
+    /// Where output goes that shows the turn's changes to anybody but their publisher.
+    fn once_durable(&mut self) -> &mut Posts {
+        match &mut self.held {
+            Some(held) if self.ingest.pipeline.is_none() => held,
+            _ => self.posts,
+        }
     }
 
     /// Records a write error; the turn stores nothing more.

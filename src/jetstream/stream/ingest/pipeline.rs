@@ -27,6 +27,7 @@ use crate::jetstream::stream::{Stream, retention};
 use crate::model::{DiscardPolicy, RetentionPolicy, StreamConfig};
 use crate::raft::wire::{AppendEntry, Batch, EntryKind};
 use crate::store::limits::Limits;
+use crate::store::stream::StoreError;
 use crate::store::stream::{Filter, NewMessage};
 use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 use std::borrow::Cow;
@@ -409,16 +410,18 @@ impl Stream {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| self.turn(posts, work));
     }
 
-    /// Holds back what was posted since `mark` until the messages taken so far are committed.
+    /// Holds back what was posted since `mark` until the messages taken so far are committed, or durable.
     /// Drops it if too much is held back already: an origin repeats its requests for flow control.
     pub(in crate::jetstream::stream) fn park(&self, mark: Mark, posts: &mut Posts) {
+        let account = self.account.upgrade();
+        let account = account.as_ref();
+        let is_parking_full = account.is_none_or(|account| account.is_parking_full());
         let ingest = &mut self.lock().ingest;
         let is_full = |leading: &Leading| leading.reply_bytes as u64 >= IN_FLIGHT_BYTES;
-        if ingest.written.is_full() || ingest.leading().is_some_and(is_full) {
+        if is_parking_full || ingest.leading().is_some_and(is_full) {
             posts.undo(mark);
-        } else if ingest.written.has_parked() {
-            // With `sync_interval: always`, the last messages wait for their sync.
-            ingest.written.park(posts.split_off(mark), &self.inbox);
+        } else if ingest.pipeline.is_none() {
+            account.inspect(|account| account.park(self.logged(), mark, posts));
         } else {
             ingest.park(mark, posts);
         }
@@ -426,7 +429,13 @@ impl Stream {
 
     /// Stores only committed messages from now on. Published ones wait for the first election.
     pub(in crate::jetstream::stream) fn begin_replication(&self, roster: LoggedRoster) {
-        self.lock().ingest.pipeline = Some(Box::new(Pipeline { roster, ..Pipeline::default() }));
+        let mut state = self.lock();
+        state.ingest.pipeline = Some(Box::new(Pipeline { roster, ..Pipeline::default() }));
+        let switched = state.store.get_mut().use_log(None);
+        drop(state);
+        if let Err(StoreError::Io(error)) = switched {
+            self.write_failed(&error);
+        }
     }
 
     /// Switches to storing messages directly. Applies the rest of the log first: another leader may
@@ -443,6 +452,9 @@ impl Stream {
             turn.apply_committed(&entries, done, Pace::Whole);
             has_all = turn.ingest.leading().is_some_and(|leading| leading.in_flight.is_empty());
             let pipeline = turn.ingest.pipeline.take();
+            if let Err(error) = turn.store.use_log(self.ctx.log.redo()) {
+                turn.store_failed(error);
+            }
             turn.plan_as_leader();
             pipeline.into_iter().for_each(|mut it| turn.take_ready(&mut it.waiting));
         });
@@ -568,7 +580,7 @@ impl Turn<'_> {
     /// flow control, and one delivery can reach all of them.
     pub(super) fn is_flooded(&self) -> bool {
         let max = self.room.clamp(IN_FLIGHT_BYTES, MAX_SOURCED_IN_FLIGHT);
-        self.ingest.written.is_full() || self.ingest.leading().is_some_and(|it| it.held() >= max)
+        self.account.is_parking_full() || self.ingest.leading().is_some_and(|it| it.held() >= max)
     }
 
     /// Whether the messages in flight cannot change the outcome of this one's checks.

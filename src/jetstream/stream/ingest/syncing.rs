@@ -1,77 +1,25 @@
-//! Syncs a stream, and holds acknowledgements back until then if the configuration demands it.
+//! Keeps a stream's changes from its clients until they are durable, and syncs its files.
 //!
-//! With `sync_interval: always`, a turn's output (acknowledgements, republished messages, wake-ups
-//! of consumers) is parked until a sync that began after the turn has ended. Consumers stop before
-//! its messages until then. All streams share the sync threads ([`crate::store::commit`]). Otherwise
-//! a stream is synced at the configured interval.
+//! A turn's output (acknowledgements, republished messages, wake-ups of consumers) waits until the server's log is
+//! synced ([`crate::jetstream::common::log`]). So do the answers to gets, and consumers stop before the turn's
+//! messages. With a time in `sync_interval`, or `persist_mode: async`, only the acknowledgements leave early.
+//!
+//! The files are synced later, on threads that all streams share ([`crate::store::commit`]).
 
-use super::pipeline::PARKED_OVERHEAD;
-use super::{Inbox, Stream};
-use crate::base::histogram::Underway;
-use crate::base::limits::{LONG_STEP_TIME, MAX_PARKED_BYTES};
+use super::Stream;
+use crate::base::disk::DiskUse;
+use crate::base::limits::LONG_STEP_TIME;
 use crate::base::share;
+use crate::broker::posts::Mark;
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::stream::locked::Locked;
 use crate::jetstream::stream::{State, Store};
 use crate::store::commit::{CommitError, Syncable};
 use crate::store::stream::{StoreError, StreamStore};
-use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use tokio::sync::mpsc;
-
-/// Unsynced writes, and the output that waits for their sync.
-#[derive(Debug, Default)]
-pub struct Written {
-    /// The number of turns that have written.
-    pub count: u64,
-    /// Parked output, each with the count that must be durable first.
-    parked: VecDeque<(u64, Posts)>,
-    /// About the memory of `parked`.
-    bytes: usize,
-    /// The count for which the last turn has parked its output.
-    pub awaited: u64,
-    /// When the messages arrived that are not acknowledged yet, by the same count.
-    pub unacked: Underway,
-}
-
-impl Written {
-    /// Whether any output waits for a sync.
-    pub fn has_parked(&self) -> bool {
-        !self.parked.is_empty()
-    }
-
-    /// Whether so much output waits that the stream takes no further messages.
-    pub fn is_full(&self) -> bool {
-        self.bytes >= MAX_PARKED_BYTES
-    }
-
-    /// Holds output back until the awaited count is durable.
-    pub fn park(&mut self, posts: Posts, inbox: &Inbox) {
-        self.bytes += posts.bytes() + PARKED_OVERHEAD;
-        self.parked.push_back((self.awaited, posts));
-        if self.is_full() {
-            inbox.set_refusing(true);
-        }
-    }
-
-    /// Takes out the output that has waited for counts up to `durable`.
-    fn release(&mut self, durable: u64, inbox: &Inbox) -> Vec<Posts> {
-        let was_full = self.is_full();
-        let end = self.parked.partition_point(|(count, _)| *count <= durable);
-        let released: Vec<Posts> = self.parked.drain(..end).map(|(_, posts)| posts).collect();
-        self.bytes -= released.iter().map(|posts| posts.bytes() + PARKED_OVERHEAD).sum::<usize>();
-        if was_full {
-            inbox.set_refusing(self.is_full());
-        }
-        released
-    }
-
-    /// Drops the output of a stream that takes no more messages.
-    pub fn close(&mut self) {
-        (self.parked, self.bytes) = Default::default();
-    }
-}
 
 /// The sync threads' handle on a stream.
 pub struct Syncer(pub Weak<Stream>);
@@ -89,7 +37,7 @@ impl Syncable for Syncer {
         let Some(stream) = self.0.upgrade() else { return Ok(0) };
         let (count, batch) = {
             let mut state = lock_beside_others(&stream);
-            let count = state.ingest.written.count;
+            let count = state.ingest.writes;
             let Store::File(store) = &mut state.store else { return Ok(count) };
             match store.begin_sync() {
                 Ok(batch) => (count, batch),
@@ -104,29 +52,8 @@ impl Syncable for Syncer {
     }
 
     fn committed(&self, outcome: Result<u64, &CommitError>) {
-        let Some(stream) = self.0.upgrade() else { return };
-        let durable = match outcome {
-            Ok(durable) => durable,
-            Err(e) => return stream.sync_failed(e.source()),
-        };
-        let (released, woken) = {
-            let State { store, readers, ingest, .. } = &mut *lock_beside_others(&stream);
-            let (written, ctx) = (&mut ingest.written, &stream.ctx);
-            written.unacked.end(durable, || ctx.hub.env.clock().now(), &ctx.latencies.ack);
-            let released = written.release(durable, &stream.inbox);
-            let durable_seq = match store {
-                Store::File(store) if written.has_parked() || store.has_failed() => {
-                    Some(store.durable_seq())
-                }
-                _ => None,
-            };
-            (released, readers.synced(durable_seq))
-        };
-        if !released.is_empty() || !woken.is_empty() {
-            service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-                released.into_iter().for_each(|parked| posts.append(parked));
-                woken.into_iter().for_each(|wake| posts.later(wake));
-            });
+        if let (Some(stream), Err(e)) = (self.0.upgrade(), outcome) {
+            stream.sync_failed(e.source());
         }
     }
 }
@@ -150,9 +77,47 @@ pub fn delivered(posts: &mut Posts) -> mpsc::Receiver<()> {
     delivered
 }
 
+/// Wakes the consumers that have stopped before messages that were not durable.
+struct Synced(Weak<Stream>);
+
+impl Work for Synced {
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::Usual
+    }
+
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        self.0.upgrade().inspect(|stream| stream.lock().readers.synced(posts));
+    }
+}
+
 impl Stream {
-    /// Changes the stored messages on request. When this returns, the change is written, and
-    /// durable with `sync_interval: always`. Blocks. Not to be called from within a delivery.
+    /// The position of its last write in the server's log.
+    pub(in crate::jetstream) fn logged(&self) -> u64 {
+        self.logged.load(Ordering::Acquire)
+    }
+
+    /// Holds back what was posted since `mark`, until all that the stream has stored so far is durable.
+    pub(in crate::jetstream) fn park_until_durable(&self, mark: Mark, posts: &mut Posts) {
+        if !self.ctx.log.is_released(self.logged()) {
+            match self.account.upgrade() {
+                Some(account) => account.park(self.logged(), mark, posts),
+                None => posts.undo(mark),
+            }
+        }
+    }
+
+    /// Wakes a sleeping consumer once the messages so far are durable. `state` is the stream's.
+    pub(in crate::jetstream) fn wake_after_sync(self: &Arc<Self>, state: &mut State, id: u64) {
+        if let Some(account) = self.account.upgrade().filter(|_| state.readers.wake_after_sync(id))
+        {
+            let mut posts = Posts::default();
+            posts.later(Arc::new(Synced(Arc::downgrade(self))));
+            account.send_after_sync(self.logged(), posts, Default::default());
+        }
+    }
+
+    /// Changes the stored messages on request. When this returns, the change is
+    /// durable. Blocks. Not to be called from within a delivery.
     ///
     /// # Errors
     /// If the change or the disk fails.
@@ -166,7 +131,7 @@ impl Stream {
             self.turn(posts, |turn| {
                 changed = change(turn.store);
                 turn.is_changed = true;
-                turn.posts.later(Arc::new(Waker(waker)));
+                turn.once_durable().later(Arc::new(Waker(waker)));
             });
         });
         if changed.is_ok() && written.recv().await.is_none() {
@@ -192,14 +157,9 @@ impl Stream {
         });
     }
 
-    /// Drops the parked acknowledgements, since their messages may be lost.
     fn sync_failed(&self, error: &io::Error) {
-        {
-            let mut state = self.lock();
-            state.ingest.written.release(u64::MAX, &self.inbox);
-            if let Store::File(store) = &mut state.store {
-                store.fail(error);
-            }
+        if let Store::File(store) = &mut self.lock().store {
+            store.fail(error);
         }
         self.write_failed(error);
     }

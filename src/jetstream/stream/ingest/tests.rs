@@ -46,11 +46,14 @@ impl Bench {
         let accounts = Accounts::new(Seed(1), None, Default::default());
         let options = JetStreamOptions { sync_always, ..JetStreamOptions::default() };
         let dir = Path::new("/js").to_owned();
+        env.fs().create_dir_all(&dir).and_then(|()| env.fs().sync_dir(Path::new("/"))).unwrap();
         let who = Identity::default();
         let system = Some(accounts.global().clone());
         let features = crate::config::feature_flags::Features::new(&Default::default());
         let ctx = Context::new(hub.clone(), who, system, options, dir, features, &tasks);
-        let account = JetStream::new(ctx).enable(accounts.global(), AccountJetStream::default());
+        let jetstream = JetStream::new(ctx);
+        jetstream.run_alone().unwrap();
+        let account = jetstream.enable(accounts.global(), AccountJetStream::default());
         let answers = Arc::new(Answers(Mutex::new(Rank::Leaf, Vec::new())));
         let service: Weak<dyn Service> = Arc::<Answers>::downgrade(&answers) as _;
         let publisher = service::endpoint(&hub, service);
@@ -245,8 +248,7 @@ async fn what_was_deleted_stays_so() {
         }
         for (seq, erase) in [(1, false), (3, true)] {
             assert!(stream.delete_message(seq, erase).await.unwrap());
-            let fs = if always { bench.fs.crash(seq) } else { bench.fs.kill() };
-            let after = Bench::new(fs, always).account.stream("S").unwrap();
+            let after = Bench::new(bench.fs.crash(seq), always).account.stream("S").unwrap();
             assert!(after.lock().store.get_mut().subject_for_seq(seq).is_err(), "{seq} {always}");
         }
     }
@@ -254,33 +256,15 @@ async fn what_was_deleted_stays_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_refuses_messages_while_too_much_waits_for_a_sync() {
-    use crate::store::commit::Syncable;
     let bench = Bench::new(CrashFs::default(), true);
     create_stream(&bench.account, config(), false).unwrap();
     let stream = bench.account.stream("S").unwrap();
-    let account = &bench.account.account;
-    let (to, payload) = (b"unheard".as_slice(), vec![0_u8; 1 << 20]);
-    {
-        // No sync of the stream reaches this count.
-        let written = &mut stream.lock().ingest.written;
-        written.awaited = u64::MAX;
-        while !written.is_full() {
-            let mut posts = Posts::default();
-            posts.post(&Post {
-                account,
-                to,
-                subject: to,
-                reply: b"",
-                headers: b"",
-                payload: &payload,
-            });
-            written.park(posts, &stream.inbox);
-        }
-    }
+    let mut parked = bench.account.counts.parked.hold();
+    parked.set(crate::base::limits::MAX_PARKED_BYTES);
     bench.publish("foo", "_R.refused", b"");
     assert_eq!(bench.answered(), ["_R.refused"]);
     assert_eq!(stream.lock().store.get().last_seq(), 0);
-    Syncer(Arc::downgrade(&stream)).committed(Ok(u64::MAX));
+    drop(parked);
     bench.publish("foo", "", b"");
     assert_eq!(stream.lock().store.get().last_seq(), 1);
 }

@@ -83,7 +83,7 @@ impl SharedLog {
             wal.truncate(log.id, log.last)?;
         }
         log.count_bytes();
-        wal.flush()?;
+        wal.flush_unless_synced()?;
         Ok(opened)
     }
 
@@ -270,9 +270,9 @@ impl SharedLog {
         })
     }
 
-    /// Writes the changes of all groups, so that they survive a process crash.
+    /// See [`Wal::flush_unless_synced`].
     pub fn flush(&self) -> Result<(), LogError> {
-        Ok(self.wal.flush()?)
+        Ok(self.wal.flush_unless_synced()?)
     }
 
     fn count_bytes(&mut self) {

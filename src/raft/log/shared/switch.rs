@@ -8,14 +8,20 @@
 //!
 //! Without `_js_`, upstream's server would delete all streams as orphans. With the fence it refuses
 //! to start. Either form is complete and synced before one step exchanges the folder and the fence.
+//!
+//! A single server has `_wal_` only for the writes to its files ([`crate::store::redo`]), and nothing keeps
+//! upstream's server from starting on those. The writes must not be repeated once it has, so they count only while
+//! a file exists in the folder that upstream's server removes at each start.
 
 use crate::base::Env;
-use crate::base::fs::copy_tree;
+use crate::base::fs::{SCRATCH as STORE_SCRATCH, copy_tree};
 use crate::raft::log::LogError;
 use crate::raft::log::snapshots::{self, gone};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
-use crate::store::file::layout::{GROUPS, SET_ASIDE, SHARED_LOG};
+use crate::store::file::layout::{GROUPS, IDENTITY, SET_ASIDE, SHARED_LOG};
+use crate::store::file::replace::is_there;
+use crate::store::redo::RedoLog;
 use crate::store::wal::{self, SEGMENT_LEN, Wal};
 use std::fmt;
 use std::io::ErrorKind;
@@ -29,6 +35,8 @@ or start and stop that server. Do not remove this file: upstream's server would 
 ";
 /// In `_wal_`: holds what is about to become `_js_`, and afterwards what that was.
 const SCRATCH: &str = "switch";
+/// In the store's scratch folder: exists while no other server has started since a single server's log began.
+const OWN: &str = "log_is_current";
 /// What the small files and folders of a group take of a disk.
 const FOLDER_BYTES: u64 = 48 << 10;
 
@@ -47,7 +55,7 @@ impl Note {
     /// Its file in a group's folder.
     pub const fn file(self) -> &'static str {
         match self {
-            Self::Identity => "identity.idx",
+            Self::Identity => IDENTITY,
             Self::History => "history.idx",
         }
     }
@@ -57,9 +65,11 @@ impl Note {
 pub struct Layout<'a> {
     /// The machine.
     pub env: &'a Env,
+    /// The store's folder, which has those of the accounts.
+    pub store: &'a Path,
     /// The system account's folder.
     pub dir: PathBuf,
-    /// The machine's current boot id.
+    /// See [`wal::Options::boot`].
     pub boot: Option<[u8; 16]>,
     /// The keys for the files of a named owner.
     pub keys: &'a dyn Fn(&str) -> Option<Arc<KeyRing>>,
@@ -86,9 +96,9 @@ impl Layout<'_> {
     pub fn open_shared(&self, always_synced: bool) -> Result<Arc<Wal>, LogError> {
         let (fs, has_folders) = (self.env.fs(), self.is_folder(GROUPS)?);
         if has_folders == Some(true) {
-            self.remove_shared()?;
+            self.drop_leftover()?;
         }
-        let wal = self.open_wal(always_synced)?;
+        let wal = self.open_wal(always_synced, (self.keys)(SHARED_LOG))?;
         if has_folders == Some(false) {
             return Ok(wal);
         }
@@ -102,19 +112,80 @@ impl Layout<'_> {
         Ok(wal)
     }
 
-    /// Makes sure that each group has its folder. Returns how many it took from a shared log, if
+    /// Opens the log of a single server. Call [`Layout::restore_folders`] first.
+    pub fn open_alone(&self, always_synced: bool) -> Result<Arc<Wal>, LogError> {
+        // Its records have the bytes of files, which are encrypted already.
+        let (fs, wal) = (self.env.fs(), self.open_wal(always_synced, None)?);
+        let scratch = self.store.join(STORE_SCRATCH);
+        fs.create_dir_all(&scratch)
+            .and_then(|()| fs.write(&scratch.join(OWN), b"", 0))
+            .and_then(|()| fs.sync_together(&[], &[scratch.clone(), self.store.to_owned()]))
+            .map_err(FileError::io(&scratch))?;
+        Ok(wal)
+    }
+
+    /// Ends the log of a single server, whose streams have all stopped, and so leaves upstream's layout.
+    pub fn close_alone(&self, wal: &Arc<Wal>) -> Result<(), LogError> {
+        self.replay(wal)?;
+        wal.close()?;
+        self.remove_shared()?;
+        // It stays if it has anything else.
+        _ = self.env.fs().remove_dir(&self.dir);
+        Ok(())
+    }
+
+    /// Ends the log that a killed single server has left, if there is one.
+    pub fn end_log_without_groups(&self) -> Result<(), LogError> {
+        if self.is_folder(GROUPS)?.is_some() || self.is_folder(SHARED_LOG)?.is_none() {
+            return Ok(());
+        }
+        // Nothing is acknowledged meanwhile, so a power cut casts no doubt.
+        let wal = self.open_wal(true, (self.keys)(SHARED_LOG))?;
+        if wal.names().is_empty() { self.close_alone(&wal) } else { Ok(wal.close()?) }
+    }
+
+    /// Makes sure that each group has its folder, and that the files of streams and consumers lack no write. Returns how many it took from a shared log, if
     /// there was one.
     pub fn restore_folders(&self) -> Result<Option<usize>, LogError> {
+        let had_log = self.is_folder(SHARED_LOG)?.is_some();
+        self.end_log_without_groups()?;
         match (self.is_folder(GROUPS)?, self.is_folder(SHARED_LOG)?) {
-            (Some(true) | None, None) => Ok(None),
-            (Some(true), Some(_)) => Ok(self.remove_shared().map(|()| None)?),
-            // Nothing is acknowledged meanwhile, so a power cut casts no doubt.
-            _ => self.export(&self.open_wal(true)?).map(Some),
+            (Some(true) | None, None) => Ok(had_log.then_some(0)),
+            (Some(true), Some(_)) => self.drop_leftover().map(|()| None),
+            _ => self.export(&self.open_wal(true, (self.keys)(SHARED_LOG))?).map(Some),
         }
+    }
+
+    /// Whether the writes to files in the shared log count.
+    fn has_current_writes(&self) -> Result<bool, FileError> {
+        let own = self.store.join(STORE_SCRATCH).join(OWN);
+        Ok(self.is_folder(GROUPS)? == Some(false)
+            || is_there(self.env.fs(), &own).map_err(FileError::io(&own))?)
+    }
+
+    /// Repeats the writes to files that the shared log has.
+    fn replay(&self, wal: &Arc<Wal>) -> Result<(), FileError> {
+        for dir in RedoLog::new(self.env, wal, self.store).replay(self.store)? {
+            (self.warn)(format_args!(
+                "The last writes to {} are damaged in the shared log. Its messages may be delivered again, \
+                 and after a power cut the last ones may be lost",
+                dir.display()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Removes a shared log beside the groups' folders, after the writes to files that it may have.
+    fn drop_leftover(&self) -> Result<(), LogError> {
+        if self.has_current_writes()? {
+            self.open_wal(true, (self.keys)(SHARED_LOG))?.close()?;
+        }
+        Ok(self.remove_shared()?)
     }
 
     /// Closes the shared log, and replaces it by a folder for each group. Returns their number.
     pub fn export(&self, wal: &Arc<Wal>) -> Result<usize, LogError> {
+        self.replay(wal)?;
         wal.close()?;
         let (fs, names) = (self.env.fs(), wal.names());
         // The next start copies the folders back.
@@ -148,7 +219,12 @@ impl Layout<'_> {
         gone(self.env.fs().remove_dir_all(&scratch)).map_err(FileError::io(&scratch))
     }
 
-    fn open_wal(&self, always_synced: bool) -> Result<Arc<Wal>, LogError> {
+    /// Opens the shared log, and repeats its writes to files.
+    fn open_wal(
+        &self,
+        always_synced: bool,
+        keys: Option<Arc<KeyRing>>,
+    ) -> Result<Arc<Wal>, LogError> {
         let (fs, dir) = (self.env.fs(), self.dir.join(SHARED_LOG));
         if self.is_folder(GROUPS)? == Some(false) && !Wal::exists(self.env, &dir)? {
             return Err(LogError::NoSharedLog(dir));
@@ -161,7 +237,7 @@ impl Layout<'_> {
         let options = wal::Options {
             dir,
             set_aside: self.dir.join(SET_ASIDE),
-            keys: (self.keys)(SHARED_LOG),
+            keys,
             segment_len: if self.env.buggify("short segments") { 16 << 10 } else { SEGMENT_LEN },
             always_synced,
             boot: self.boot,
@@ -173,7 +249,12 @@ impl Layout<'_> {
                 kept.display()
             ));
         }
-        Ok(Arc::new(wal))
+        let wal = Arc::new(wal);
+        match self.has_current_writes()? {
+            true => self.replay(&wal)?,
+            false => RedoLog::new(self.env, &wal, self.store).forget(self.store)?,
+        }
+        Ok(wal)
     }
 
     /// Removes a shared log that the folders have replaced.
@@ -182,6 +263,10 @@ impl Layout<'_> {
         if self.is_folder(SHARED_LOG)?.is_none() {
             return Ok(());
         }
+        // Of a log that is removed in part, trimmed records may be left.
+        let scratch = self.store.join(STORE_SCRATCH);
+        let is_void = fs.remove_file(&scratch.join(OWN)).and_then(|()| fs.sync_dir(&scratch));
+        gone(is_void).map_err(FileError::io(&scratch))?;
         // The last process may have ended before it synced the switch.
         fs.sync_dir(&self.dir).and_then(|()| fs.remove_dir_all(&dir)).map_err(FileError::io(&dir))
     }

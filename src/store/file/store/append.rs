@@ -10,6 +10,7 @@ use crate::base::Env;
 use crate::base::fs::File;
 use crate::model::StoreCompression;
 use crate::store::message;
+use crate::store::redo::Redo;
 use crate::store::stream::{NewMessage, StoreError};
 use std::io;
 use std::path::PathBuf;
@@ -27,6 +28,8 @@ pub struct SyncBatch {
     folder: Folder,
     last_seq: u64,
     durable: Arc<AtomicU64>,
+    /// The records in the shared log, with the number of the last one that the sync makes needless.
+    records: Option<(Redo, u64)>,
 }
 
 /// What a [`SyncBatch`] has taken over from its store.
@@ -42,12 +45,17 @@ impl SyncBatch {
     /// # Errors
     /// The underlying I/O error. The caller must then call [`FileStore::fail`].
     pub fn run(self) -> io::Result<u64> {
-        for file in &self.unsynced.files {
-            file.sync_data()?;
+        let Unsynced { files, dir } = &*self.unsynced;
+        let synced = files.iter().try_for_each(|file| file.sync_data()).and_then(|()| {
+            dir.iter().try_for_each(|(env, dir)| self.folder.run(|| env.fs().sync_dir(dir)))
+        });
+        match &self.records {
+            // The files are durable even if the log has failed.
+            Some((redo, last)) if synced.is_ok() => _ = redo.trim(*last),
+            Some((redo, _)) => redo.keep(),
+            None => {}
         }
-        if let Some((env, dir)) = &self.unsynced.dir {
-            self.folder.run(|| env.fs().sync_dir(dir))?;
-        }
+        synced?;
         self.durable.fetch_max(self.last_seq, Ordering::Relaxed);
         Ok(self.last_seq)
     }
@@ -275,6 +283,8 @@ impl FileStore {
     /// As that.
     pub fn begin_sync_of_kept(&mut self) -> Result<SyncBatch, StoreError> {
         let spent = self.blocks.iter().position(|block| block.messages > 0).filter(|_| self.spent);
+        // A checkpoint has to cover all blocks.
+        let spent = spent.filter(|_| self.disk.logged.is_none());
         self.writing(|store| store.sync_batch_from(spent.unwrap_or(0)))
     }
 
@@ -299,12 +309,8 @@ impl FileStore {
         let unsynced = Arc::new(unsynced);
         self.syncing = Arc::downgrade(&unsynced);
         let (last_seq, durable) = (self.totals.last_seq, self.durable.clone());
-        Ok(SyncBatch { unsynced, folder: self.folder.clone(), last_seq, durable })
-    }
-
-    /// The last sequence that a sync of this process has made durable.
-    pub(crate) fn durable_seq(&self) -> u64 {
-        self.durable.load(Ordering::Relaxed)
+        let records = self.redo().map(|redo| (redo.clone(), redo.begin_checkpoint()));
+        Ok(SyncBatch { unsynced, folder: self.folder.clone(), last_seq, durable, records })
     }
 
     /// Makes all stored messages durable; returns the last sequence.

@@ -59,7 +59,7 @@ impl Body {
             self.file(disk)?;
             let from = (self.written - self.tail_at) as usize;
             if let Some(file) = &self.file {
-                disk.write(file, &self.tail[from..], self.written)?;
+                disk.write(self.index, file, &self.tail[from..], self.written)?;
             }
             self.written = self.len();
         }

@@ -8,6 +8,7 @@ use crate::config::jetstream::StoreCipher;
 use crate::model::{FileStreamInfo, StoreCompression, StreamConfig};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::recover::Remedy;
+use crate::store::redo::{RedoLog, tests as log};
 use crate::store::stream::{Filter, NewMessage, StoredMessage, StreamStore};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -22,6 +23,8 @@ const DIR: &str = "/streams/S";
 enum Step {
     Store(u8, u8),
     Sync,
+    /// Syncs only the shared log, if the store uses it.
+    SyncLog,
     Flush,
     Skip(u8),
     Remove(Index),
@@ -40,6 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         12 => (0..4u8, 0..90u8).prop_map(|(subject, len)| Step::Store(subject, len)),
         4 => Just(Step::Sync),
+        6 => Just(Step::SyncLog),
         1 => Just(Step::Flush),
         1 => (1..5u8).prop_map(Step::Skip),
         5 => any::<Index>().prop_map(Step::Remove),
@@ -84,9 +88,15 @@ struct Run {
     config: StreamConfig,
     /// The content at the last sync, followed by what was seen since.
     seen: Vec<Seen>,
+    uses_log: bool,
+    log: Option<Arc<RedoLog>>,
 }
 
 impl Run {
+    fn new(config: StreamConfig, options: Options, uses_log: bool) -> Self {
+        Self { options, config, seen: Vec::new(), uses_log, log: None }
+    }
+
     /// Runs the steps until the disk fails; returns whether it did.
     fn go(&mut self, fs: &CrashFs, steps: &[Step]) -> bool {
         let env = Env::simulated_on(1, Arc::new(fs.clone()));
@@ -94,6 +104,12 @@ impl Run {
         let created = FileStore::create(&env, Path::new(DIR), &info, self.options.clone(), NOW_NS);
         let Ok(mut store) = created else { return true };
         self.seen = vec![Seen::default()];
+        let Ok(log) = self.uses_log.then(|| log::start(fs)).transpose() else { return true };
+        self.log = log;
+        self.log.iter().for_each(|_| store.leave_spent_blocks());
+        if store.use_log(self.log.as_ref()).is_err() {
+            return true;
+        }
         for (at, step) in steps.iter().enumerate() {
             if self.step(&env, &mut store, step, at as i64).is_err() {
                 return true;
@@ -149,6 +165,11 @@ impl Run {
                 store.sync()?;
                 durable = true;
             }
+            Step::SyncLog => {
+                store.flush()?;
+                store.redo().map(|redo| redo.sync()).transpose()?;
+                durable = self.uses_log;
+            }
             Step::Flush => store.flush()?,
             Step::Skip(count) => store.skip_many(0, u64::from(*count), NOW_NS)?,
             Step::Remove(index) => _ = store.remove(pick(index))?,
@@ -173,10 +194,15 @@ impl Run {
             Step::Reopen => {
                 store.stop()?;
                 durable = true;
+                self.log
+                    .iter()
+                    .try_for_each(|log| log.replay(Path::new(DIR)).map(drop))
+                    .map_err(std::io::Error::other)?;
                 let opened = FileStore::open(env, Path::new(DIR), self.options.clone(), NOW_NS);
                 let opened = opened.map_err(std::io::Error::other)?;
                 assert!(opened.fixes.is_empty(), "{:?}", opened.fixes);
                 *store = opened.store;
+                store.use_log(self.log.as_ref())?;
             }
         }
         now = look(store)?;
@@ -193,6 +219,9 @@ impl Run {
         let env = Env::simulated_on(2, Arc::new(fs.clone()));
         let open = || FileStore::open(&env, Path::new(DIR), self.options.clone(), NOW_NS);
         let Some(synced) = self.seen.first() else { return };
+        if self.uses_log {
+            log::start(fs).unwrap();
+        }
         let opened = open().unwrap_or_else(|e| panic!("{what}: {e}"));
         for fix in &opened.fixes {
             // Any of several blocks that were not synced may be torn.
@@ -225,9 +254,14 @@ impl Run {
     }
 }
 
-/// The upper half of `seed` chooses the rules of the disk.
+/// With the shared log and without. The upper half of `seed` chooses the rules of the disk.
 fn crash_everywhere(config: StreamConfig, options: Options, steps: &[Step], seed: u64) {
-    let mut run = Run { options, config, seen: Vec::new() };
+    for uses_log in [false, true] {
+        crash_at_each_operation(Run::new(config.clone(), options.clone(), uses_log), steps, seed);
+    }
+}
+
+fn crash_at_each_operation(mut run: Run, steps: &[Step], seed: u64) {
     let disk = || CrashFs::either(seed >> 32);
     let whole = disk();
     assert!(!run.go(&whole, steps));
@@ -295,6 +329,19 @@ fn purges_of_a_lone_block_bring_no_earlier_one_back() {
     }
 }
 
+#[test]
+fn a_replay_undoes_no_later_change_of_a_block() {
+    use Step::{Maintain, Purge, PurgeSubject, Store, Sweep, SyncLog};
+    let fill =
+        [Store(0, 89), Store(1, 89), SyncLog, Store(0, 89), Store(0, 89), Store(2, 9), SyncLog];
+    let changes = [PurgeSubject(0), SyncLog, Sweep, Maintain, Store(1, 1), SyncLog, Purge];
+    for seed in 0..2 {
+        let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
+        let run = Run::new(config, options((seed == 0).then_some(StoreCipher::ChaCha)), true);
+        crash_at_each_operation(run, &[&fill[..], &changes, &fill].concat(), seed << 32);
+    }
+}
+
 fn reopen(fs: &CrashFs) -> FileStore {
     let env = Env::simulated_on(2, Arc::new(fs.clone()));
     FileStore::open(&env, Path::new(DIR), options(None), NOW_NS).unwrap().store
@@ -302,8 +349,7 @@ fn reopen(fs: &CrashFs) -> FileStore {
 
 fn with_a_message() -> (CrashFs, FileStore) {
     let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
-    let (fs, mut run) =
-        (CrashFs::default(), Run { options: options(None), config, seen: Vec::new() });
+    let (fs, mut run) = (CrashFs::default(), Run::new(config, options(None), false));
     assert!(!run.go(&fs, &[Step::Store(0, 1), Step::Sync]));
     (fs.clone(), reopen(&fs))
 }

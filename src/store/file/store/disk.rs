@@ -4,6 +4,7 @@ use super::super::compress;
 use super::super::crypt::{AssetKey, KeyRing};
 use super::super::files::{self, FileError};
 use super::super::layout;
+use super::logged::Logged;
 use super::window::Window;
 use crate::base::Env;
 use crate::base::fs::{File, OpenMode};
@@ -26,6 +27,10 @@ pub(super) struct Disk {
     pub stream: String,
     pub keys: Option<Arc<KeyRing>>,
     pub window: Window,
+    /// Set while the shared log makes the writes durable.
+    pub logged: Option<Logged>,
+    /// Whether a block was removed since this was last cleared.
+    pub has_removed: bool,
     scratch: Vec<u8>,
 }
 
@@ -68,6 +73,8 @@ impl Disk {
             stream: stream.to_owned(),
             keys,
             window: Window::default(),
+            logged: None,
+            has_removed: false,
             scratch: Vec::new(),
         }
     }
@@ -136,6 +143,7 @@ impl Disk {
             key.apply(0, &mut content);
         }
         self.window.forget(index);
+        self.drop_records(Some(index))?;
         self.env.fs().replace(&self.block_path(index), &content, FILE_MODE)
     }
 
@@ -151,6 +159,7 @@ impl Disk {
             key.apply(at, &mut patch);
         }
         self.window.forget(index);
+        self.drop_records(Some(index))?;
         let (end, len) = (at + patch.len() as u64, old.file.len()?);
         self.env.fs().replace_with(&self.block_path(index), FILE_MODE, &|new| {
             // The old bytes never reach the new file, which a crash may leave behind.
@@ -163,6 +172,8 @@ impl Disk {
     /// Removes a block's files. This is durable after the directory was synced.
     pub fn remove_block(&mut self, index: u32) -> io::Result<()> {
         self.window.forget(index);
+        self.drop_records(Some(index))?;
+        self.has_removed = true;
         let fs = self.env.fs();
         gone(fs.remove_file(&self.block_path(index)))?;
         gone(fs.remove_file(&layout::block_key(&self.dir, index)))
@@ -184,12 +195,16 @@ impl Disk {
     }
 
     /// Writes at the end of a block's file, encrypted if the block is.
-    pub fn write(&mut self, file: &BlockFile, bytes: &[u8], at: u64) -> io::Result<()> {
-        let Some(key) = &file.key else { return file.file.write_at(bytes, at) };
-        self.scratch.clear();
-        self.scratch.extend_from_slice(bytes);
-        key.apply(at, &mut self.scratch);
-        file.file.write_at(&self.scratch, at)
+    pub fn write(&mut self, index: u32, file: &BlockFile, bytes: &[u8], at: u64) -> io::Result<()> {
+        let mut bytes = bytes;
+        if let Some(key) = &file.key {
+            self.scratch.clear();
+            self.scratch.extend_from_slice(bytes);
+            key.apply(at, &mut self.scratch);
+            bytes = &self.scratch;
+        }
+        file.file.write_at(bytes, at)?;
+        self.logged.as_mut().map_or(Ok(()), |logged| logged.record(index, file, bytes, at))
     }
 }
 

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`open`] | opens and creates stores |
 //! | [`append`] | stores messages, begins blocks, writes and syncs |
+//! | [`logged`] | records those writes in the shared log |
 //! | [`remove`] | removes single messages and whole blocks |
 //! | [`purge`] | removes many messages: purge, compact, truncate |
 //! | [`id_log`] | keeps message ids over a restart |
@@ -28,7 +29,7 @@
 //! call returned, [`FileStore::maintain`] periodically, and [`FileStore::sweep`] when that is due.
 //!
 //! **Durability.** A message, removal or purge is durable once a sync that began after it has
-//! ended. A crash before that may lose it, but never what was durable before. When a write fails,
+//! ended: of the files, or of the shared log if the store uses that. A crash before that may lose it, but never what was durable before. When a write fails,
 //! the store drops its buffered messages at once, so that readers do not see messages that a
 //! restart would lose, unless its owner has deferred their flush.
 //!
@@ -62,6 +63,7 @@ mod id_log;
 #[cfg(test)]
 mod id_log_tests;
 mod limits;
+mod logged;
 mod maintain;
 mod message_block;
 mod open;
@@ -201,7 +203,13 @@ impl FileStore {
         self.check_writable()?;
         // An index of another server may have any counts.
         let was_sound = self.are_counts_sound();
-        let written = write(self);
+        let written = write(self).and_then(|outcome| {
+            // The shared log has no record for the removal of a block.
+            if std::mem::take(&mut self.disk.has_removed) && self.disk.logged.is_some() {
+                self.sync_dir()?;
+            }
+            Ok(outcome)
+        });
         let is_sound = !was_sound || written.is_err() || self.are_counts_sound();
         assert!(is_sound, "the counts of messages agree with their sequences");
         if let Err(StoreError::Io(e)) = &written {
@@ -229,9 +237,9 @@ impl FileStore {
         }
     }
 
-    /// Whether a write or a sync has failed.
-    pub(crate) fn has_failed(&self) -> bool {
-        self.failed.is_some()
+    /// The stream's folder.
+    pub(crate) fn dir(&self) -> &std::path::Path {
+        &self.dir
     }
 
     /// The index in `blocks` of the first block whose last sequence is `seq` or later.

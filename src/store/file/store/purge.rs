@@ -45,6 +45,7 @@ impl FileStore {
     /// since a store that has failed is still read.
     fn empty(&mut self, last: Stamp) -> Result<(), StoreError> {
         self.epoch += 1;
+        self.disk.drop_records(None)?;
         let emptied = self.empty_only_block(last)?;
         let has_trash = emptied.is_none();
         let block = emptied.map_or_else(|| self.replace_folder(last), Ok)?;

@@ -102,6 +102,8 @@ impl FileStore {
         self.forget(gone);
         if is_empty && self.leaves_spent && why != RemovalReason::Asked {
             self.spent = true;
+        } else if is_empty && self.leaves_spent && self.disk.logged.is_some() {
+            self.leave_emptied(at)?;
         } else if is_empty {
             self.remove_spent(at)?;
         }
@@ -111,6 +113,18 @@ impl FileStore {
         }
         self.effects.push_removed(seq, &self.subject);
         Ok(true)
+    }
+
+    /// Has maintenance remove a block without messages, so that no ack waits for the syncs of the files and the log.
+    fn leave_emptied(&mut self, at: usize) -> Result<(), StoreError> {
+        if at + 1 == self.blocks.len() {
+            if self.blocks[at].len() < SPENT_LEN {
+                return Ok(());
+            }
+            self.new_block()?;
+        }
+        self.spent = true;
+        Ok(())
     }
 
     /// Writes one tombstone for all messages evicted by `max_msgs` or `max_bytes`. Call it before

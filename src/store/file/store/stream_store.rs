@@ -8,11 +8,13 @@ use crate::model::{RetentionPolicy, SimpleState, StorageType, StreamConfig, Stre
 use crate::store::ids::{Ids, KnownId};
 use crate::store::limits::Limits;
 use crate::store::lookahead::Lookahead;
+use crate::store::redo::RedoLog;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
 use crate::store::stream::{Effects, Filter, NewMessage, StoreError, StoredMessage, StreamStore};
 use crate::store::stream_state::{DeleteBlock, EncodedStreamState};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// With this many subjects, they no longer fit into the processor's caches.
 const MANY_SUBJECTS: usize = 10_000;
@@ -149,6 +151,10 @@ impl StreamStore for FileStore {
 
     fn flush(&mut self) -> Result<(), StoreError> {
         self.writing(Self::flush_last)
+    }
+
+    fn use_log(&mut self, log: Option<&Arc<RedoLog>>) -> Result<(), StoreError> {
+        self.writing(|store| store.switch_log(log))
     }
 
     fn defer_flush(&mut self, max: u64) -> bool {

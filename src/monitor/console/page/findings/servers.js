@@ -13,8 +13,8 @@ export function serverFindings(servers, meta, now) {
     ...servers.filter(({ state }) => state === 'silent').map((server) => silent(server, meta, now)),
     ...(meta ? metaGroup(meta, servers) : []),
     ...up.flatMap((server) => [
-      ...routes(server, servers, meta), ...storage(server), ...certificates(server, now), ...issuers(server),
-      ...changes(server, up, now),
+      ...routes(server, servers, meta), ...storage(server), ...syncs(server, up), ...certificates(server, now),
+      ...issuers(server), ...changes(server, up, now),
     ]),
     ...versions(up),
   ];
@@ -83,6 +83,21 @@ function storage({ name, varz }) {
       `JetStream on ${name} uses ${percent(share)} of its ${what}: ${bytes(used)} of ${bytes(limit)}.`,
       `At the limit, publishes fail. Raise ${option}, or limit, purge or move streams.`)];
   });
+}
+
+/** @param {Server} server @param {Server[]} up */
+function syncs({ name, varz }, up) {
+  const config = varz?.jetstream?.config;
+  if (config && !config.sync_always && up.some((other) => other.varz?.jetstream?.config?.sync_always)) {
+    return [finding('unsynced', 'warning', ['servers', name],
+      `Server ${name} acknowledges before it syncs, and others do not, so a power cut can take messages of its groups.`,
+      'Give all servers the same sync_interval. Upstream\'s server needs "always".')];
+  }
+  const time = Number(varz?.slow_sync_time) / 1e6;
+  if (!(time > 0)) return [];
+  return [finding('slow-sync', 'info', ['servers', name],
+    `A sync on ${name} took ${time.toFixed(1)} ms at its start, so a publisher that waits for each acknowledgement gets at most ${Math.round(1000 / time)} a second.`,
+    'Publish without waiting. To acknowledge before the sync, and lose messages in a power cut, set sync_interval, or persist_mode: async on a stream.')];
 }
 
 /** When the certificates of a server's listeners expire. @param {Doc} varz @returns {[string, number][]} */
