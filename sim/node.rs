@@ -112,13 +112,11 @@ impl Node {
         };
         let (compact, domain) =
             (plan.meta_compact, if plan.has_leaf { ", domain: hub" } else { "" });
-        let log = if let [only] = plan.raft_logs { only } else { sim.pick(plan.raft_logs) };
         let key = plan.cipher.map(|it| format!(", key: secret, cipher: {it}")).unwrap_or_default();
         let catch_up = plan.catch_up_bytes.map(|it| format!(", max_outstanding_catchup: {it}"));
         let more = [domain, &key, &catch_up.unwrap_or_default()].concat();
-        config += &format!(
-            "jetstream {{ store_dir: /data, raft_log: {log}, {sync} meta_compact: {compact}{more} }}\n"
-        );
+        config +=
+            &format!("jetstream {{ store_dir: /data, {sync} meta_compact: {compact}{more} }}\n");
         if plan.has_leaf {
             config += "leafnodes { port: 7422 }\n";
         }

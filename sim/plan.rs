@@ -123,8 +123,6 @@ pub struct Plan {
     /// `None` syncs before each acknowledgement.
     pub sync_interval: Option<Duration>,
     pub sync_time: Duration,
-    /// Each start of a server picks one of these for `raft_log`.
-    pub raft_logs: &'static [&'static str],
     /// Encrypts the stores.
     pub cipher: Option<&'static str>,
     /// The disks follow Windows' rules for open files and names.
@@ -215,11 +213,6 @@ impl Plan {
             sync_interval: pick(rng, &[None, Some(1 + seed / 24 % 2), Some(120)])
                 .map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
-            raft_logs: match seed % 5 {
-                0 => &["per_group", "shared"],
-                1 => &["per_group"],
-                _ => &["shared"],
-            },
             cipher: (rng.below(5) == 0).then(|| pick(rng, &["chacha", "aes"])),
             is_windows: seed.is_multiple_of(WINDOWS_ONE_IN),
             meta_compact: pick(rng, &[2, 8, 1024]),
@@ -365,7 +358,7 @@ impl Plan {
             Drill::Blackout => {
                 !self.in_memory && self.sync_interval.is_some_and(|it| it.as_secs() < 10)
             }
-            Drill::PowerCutAtRest => !self.in_memory && self.raft_logs == ["shared"],
+            Drill::PowerCutAtRest => !self.in_memory,
             // The meta group needs a leader while two servers are of no use.
             Drill::StaleReplica | Drill::DamagedMinority => !self.in_memory && self.servers == 5,
             Drill::MissedDeletion => !self.in_memory,

@@ -317,21 +317,21 @@ fn probes_are_answered_while_checks_of_streams_are_stuck() {
 }
 
 /// Three servers. The last one has the disk of `env`.
-async fn start_cluster(env: &Env, raft_log: &str) -> Vec<Server> {
+async fn start_cluster(env: &Env) -> Vec<Server> {
     let mut servers = Vec::new();
     for n in 1..=3 {
         let env = if n == 3 { env.clone() } else { env.neighbour(Arc::new(MemFs::default())) };
         let routes = [1, 2, 3].map(|n| format!("nats://127.0.0.1:600{n}")).join(", ");
         let cluster =
             format!("cluster {{ name: C, listen: 127.0.0.1:600{n}, routes: [{routes}] }}");
-        servers.push(start(&env, n, &format!("raft_log: {raft_log}"), &cluster).await);
+        servers.push(start(&env, n, "", &cluster).await);
     }
     servers
 }
 
-fn routes_go_on_and_the_leader_changes(raft_log: &'static str, has_memory: bool) {
+fn routes_go_on_and_the_leader_changes(has_memory: bool) {
     with_freezer(async move |env, freezer| {
-        let servers = start_cluster(&env, raft_log).await;
+        let servers = start_cluster(&env).await;
         let (mut far, mut near) = (Client::connect(&env, 1).await, Client::connect(&env, 3).await);
         let streams = [
             ("LED", "file", "n3"),
@@ -373,24 +373,19 @@ fn routes_go_on_and_the_leader_changes(raft_log: &'static str, has_memory: bool)
 }
 
 #[test]
-fn routes_go_on_and_the_leader_changes_with_the_shared_log() {
-    routes_go_on_and_the_leader_changes("shared", true);
+fn routes_go_on_and_the_leader_changes_with_groups_in_memory() {
+    routes_go_on_and_the_leader_changes(true);
 }
 
 #[test]
 fn routes_go_on_and_the_leader_changes_without_groups_in_memory() {
-    routes_go_on_and_the_leader_changes("shared", false);
-}
-
-#[test]
-fn routes_go_on_and_the_leader_changes_with_a_log_per_group() {
-    routes_go_on_and_the_leader_changes("per_group", true);
+    routes_go_on_and_the_leader_changes(false);
 }
 
 #[test]
 fn a_meta_leader_that_is_replaced_denies_no_stream_of_its_successor() {
     with_freezer(async move |env, freezer| {
-        let servers = start_cluster(&env, "shared").await;
+        let servers = start_cluster(&env).await;
         let mut far = Client::connect(&env, 1).await;
         let node = |at: usize| servers[at].jetstream().unwrap().cluster().unwrap().node.clone();
         while !node(2).is_meta_leader() {

@@ -22,7 +22,6 @@ usage: compare [options]             core NATS
   --messages N       messages stored before a restart, on a fifth as many subjects, and five
                      times those stored before a history is read (5000000)
   --rate N           cluster: messages a second of work-rate (10000)
-  --log-per-group    our servers get raft_log: per_group
   --replicas N       shapes: 1 for one server, 3 for a cluster (1)
   --scale X          shapes: X times the sizes (1)
   --large            shapes: those with a large size, at that size (--list shows it)
@@ -74,7 +73,6 @@ pub struct Args {
     pub large: bool,
     pub quick: bool,
     pub control: bool,
-    pub log_per_group: bool,
     pub syscalls: bool,
     pub json: PathBuf,
     pub write: Option<PathBuf>,
@@ -97,7 +95,6 @@ impl Default for Args {
             large: false,
             quick: false,
             control: false,
-            log_per_group: false,
             syscalls: true,
             json: "target/compare/results.jsonl".into(),
             write: None,
@@ -140,7 +137,6 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
             "--quick" => {
                 (args.quick, rounds, args.seconds, args.messages) = (true, Some(1), 1.0, 500_000);
             }
-            "--log-per-group" => args.log_per_group = true,
             "--control" => args.control = true,
             "--no-syscalls" => args.syscalls = false,
             "--json" => args.json = value()?.into(),

@@ -105,9 +105,9 @@ impl Scenario {
         let mut server = match (lane, &args.mosquitto) {
             (Lane::Mosquitto, Some(binary)) => Server::mosquitto(binary),
             (Lane::Upstream | Lane::Control, _) => {
-                Server::start(&args.upstream, &args.upstream, settings, false)
+                Server::start(&args.upstream, &args.upstream, settings)
             }
-            _ => Server::start(&args.ours, &args.upstream, settings, args.log_per_group),
+            _ => Server::start(&args.ours, &args.upstream, settings),
         }?;
         self.drive(args, &mut server, lane, load).map_err(|why| format!("{why}\n{}", server.log()))
     }

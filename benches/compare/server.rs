@@ -29,12 +29,7 @@ pub struct Server {
 impl Server {
     /// Starts the processes on free ports of 127.0.0.1 and waits until they serve. They run
     /// `binary`, except where the settings ask for `upstream`.
-    pub fn start(
-        binary: &Path,
-        upstream: &Path,
-        settings: Settings,
-        log_per_group: bool,
-    ) -> Result<Server> {
+    pub fn start(binary: &Path, upstream: &Path, settings: Settings) -> Result<Server> {
         let free = free_addresses(3 * settings.nodes())?;
         let ports: Vec<Ports> = free
             .as_chunks()
@@ -48,10 +43,7 @@ impl Server {
             let mut target = Target::plain(*clients);
             let mut arguments: Vec<OsString> =
                 ["-a", "127.0.0.1", "-p", &clients.port().to_string()].map(OsString::from).into();
-            let log_per_group = log_per_group && !settings.is_upstream(at);
-            if let Some(file) =
-                settings.write(folder.path(), &ports, at, log_per_group, &mut target)?
-            {
+            if let Some(file) = settings.write(folder.path(), &ports, at, &mut target)? {
                 arguments.extend(["-c".into(), file.into()]);
             }
             let mut binary = if settings.is_upstream(at) { upstream } else { binary };

@@ -103,7 +103,6 @@ impl Settings {
         folder: &Path,
         ports: &[Ports],
         node: usize,
-        log_per_group: bool,
         target: &mut Target,
     ) -> Result<Option<PathBuf>> {
         let other = ports[node].other;
@@ -150,11 +149,6 @@ impl Settings {
                 cluster(ports, node) + &jetstream(folder, sync_interval)
             }
             Settings::Shape(setup) => setup.text(folder, ports, node, target)?,
-        };
-        let text = if log_per_group {
-            text.replace("store_dir:", "raft_log: per_group, store_dir:")
-        } else {
-            text
         };
         let path = folder.join("server.conf");
         fs::write(&path, text).map_err(|e| e.to_string())?;

@@ -41,32 +41,25 @@ pub enum DiskUse {
     /// It cannot.
     #[default]
     Never,
-    /// It seldom does, as a Raft group in memory that saves a vote in its folder. It must not queue behind work
-    /// that usually does.
-    Rare,
     /// It reads or writes files.
     Usual,
 }
 
 /// Limits the tasks that use the disk at once, since each may hold a thread.
 #[derive(Debug)]
-pub(crate) struct DiskTurns {
-    rare: Semaphore,
-    usual: Semaphore,
-}
+pub(crate) struct DiskTurns(Semaphore);
 
 impl DiskTurns {
-    /// So many turns for each kind of use.
+    /// So many turns.
     pub(crate) fn new(turns: usize) -> Self {
-        Self { rare: Semaphore::new(turns), usual: Semaphore::new(turns) }
+        Self(Semaphore::new(turns))
     }
 
     /// Waits for a turn, which ends when it is dropped.
     pub(crate) async fn take(&self, disk_use: DiskUse) -> Option<SemaphorePermit<'_>> {
         match disk_use {
             DiskUse::Never => None,
-            DiskUse::Rare => self.rare.acquire().await.ok(),
-            DiskUse::Usual => self.usual.acquire().await.ok(),
+            DiskUse::Usual => self.0.acquire().await.ok(),
         }
     }
 }

@@ -29,16 +29,6 @@ impl fmt::Display for StoreCipher {
     }
 }
 
-/// Where the Raft groups of a running server keep their logs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RaftLog {
-    /// Each in a folder of its own, as upstream's.
-    PerGroup,
-    /// All in one write-ahead log.
-    #[default]
-    Shared,
-}
-
 /// The `jetstream {}` block (`store_dir` is in [`super::Options`]).
 #[derive(Clone, Debug, PartialEq)]
 pub struct JetStreamOptions {
@@ -88,8 +78,6 @@ pub struct JetStreamOptions {
     pub sync_interval: Duration,
     /// Sync before every acknowledgement, unless `sync_interval` names a time.
     pub sync_always: bool,
-    /// The layout of Raft logs.
-    pub raft_log: RaftLog,
     /// The silence after which a server's groups look for other leaders.
     pub failover_timeout: Duration,
     /// Whether leaders are spread over the servers; `None` if only where no client notices.
@@ -186,7 +174,6 @@ impl Default for JetStreamOptions {
             stream_max_buffered_size: 0,
             sync_interval: Duration::from_secs(2 * 60),
             sync_always: true,
-            raft_log: RaftLog::default(),
             failover_timeout: Duration::from_millis(1250),
             balance_leaders: None,
             account_default_domain: BTreeMap::new(),
@@ -289,7 +276,7 @@ fn field<'a>(
         Some(Key::EncryptionKey) => js.key = cx.secret(typed)?.into(),
         Some(Key::PrevEncryptionKey) => js.old_key = cx.secret(typed)?.into(),
         Some(Key::Cipher) => js.cipher = Some(cipher(entry, block)?),
-        Some(Key::RaftLog) => js.raft_log = raft_log(entry)?,
+        Some(Key::RaftLog) => check_raft_log(entry)?,
         Some(Key::FailoverTimeout) => js.failover_timeout = failover_timeout(entry)?,
         Some(Key::BalanceLeaders) => js.balance_leaders = balance_leaders(entry)?,
         Some(Key::ExtensionHint) => js.ext_hint = typed.text()?,
@@ -373,12 +360,12 @@ fn cipher<'a>(entry: Item<'a>, block: Item<'a>) -> Result<StoreCipher, ConfigErr
     }
 }
 
-fn raft_log(entry: Item<'_>) -> Result<RaftLog, ConfigError> {
-    match entry.string().map(str::to_lowercase).as_deref() {
-        Ok("per_group") => Ok(RaftLog::PerGroup),
-        Ok("shared") => Ok(RaftLog::Shared),
-        _ => Err(entry.error(format!(
-            "Expected 'shared' or 'per_group' for raft_log, got '{}'",
+fn check_raft_log(entry: Item<'_>) -> Result<(), ConfigError> {
+    match entry.string().is_ok_and(|name| name.eq_ignore_ascii_case("shared")) {
+        true => Ok(()),
+        false => Err(entry.error(format!(
+            "raft_log cannot be '{}': all Raft groups share one log. Remove the key; the store opens as it is. \
+             After a kill, run `nats-server store export` before upstream's server starts",
             Plain(entry.value)
         ))),
     }

@@ -52,7 +52,6 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
 use crate::broker::Account;
 use crate::config::accounts::AccountJetStream;
-use crate::config::jetstream::RaftLog;
 use crate::raft::log::LogError;
 use crate::store::file::files::FileError;
 use crate::store::file::{layout, spelling};
@@ -226,7 +225,6 @@ impl JetStream {
     pub fn run_alone(&self) -> Result<(), LogError> {
         let (ctx, options) = (&self.ctx, self.ctx.options.load());
         let opened = match ctx.with_layout(|layout| layout.restore_folders()) {
-            Ok(_) if options.raft_log == RaftLog::PerGroup => return Ok(()),
             Ok(_) => ctx.with_layout(|layout| layout.open_alone(options.sync_always)),
             // A cluster has to learn of that loss, so no new log may take the place.
             Err(error @ LogError::NoSharedLog(_)) => Err(error),
@@ -276,7 +274,7 @@ impl JetStream {
         self.accounts.stop_all();
         self.ctx.log.close();
         if let Some(cluster) = cluster {
-            cluster.meta.node.shared_logs().inspect(|shared| shared.export());
+            cluster.meta.node.shared_logs().export();
         } else if let Some(wal) = self.ctx.log.wal()
             && let Err(e) = self.ctx.with_layout(|layout| layout.close_alone(wal))
         {

@@ -215,7 +215,7 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
         ..head
     };
     for stream in accounts.iter().flat_map(|account| account.streams()) {
-        let state = stream.state();
+        let state = stream.recent_state();
         jsz.streams += 1;
         jsz.consumers += stream.num_client_consumers();
         jsz.messages += state.messages;
@@ -281,7 +281,8 @@ fn stream_detail(
     consumers: &[Arc<Consumer>],
     wanted: &Wanted<'_>,
 ) -> StreamDetail {
-    let StreamInfo { config, created, state, mirror, sources, cluster, ext, .. } = stream.info();
+    let StreamInfo { config, created, state, mirror, sources, cluster, ext, .. } =
+        stream.info_with(stream.recent_state());
     let (mut direct, mut others) = (Vec::new(), Vec::new());
     // A standalone server leads all its streams.
     let leader =

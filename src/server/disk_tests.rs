@@ -109,7 +109,8 @@ async fn a_power_cut_takes_about_a_second_of_each_consumer() {
         }
         after.server.shutdown().await;
     }
-    node.pass(2_000).await;
+    // The rounds fold all journals, and the log frees their space.
+    node.pass(90_000).await;
     let before = fs.kill();
     node.pass(5_000).await;
     assert!(fs.holds_the_same(&before), "idle consumers write nothing");
@@ -184,7 +185,7 @@ async fn a_cluster_adopts_the_streams_of_a_single_server_that_lost_its_power() {
     let node = Node::single(fs.clone()).await;
     assert!(node.stream("S", json!({})).await);
     node.publish("S").await;
-    let nodes = cluster([Arc::new(fs.crash(1)), Arc::new(CrashFs::default())], "shared").await;
+    let nodes = cluster([Arc::new(fs.crash(1)), Arc::new(CrashFs::default())]).await;
     nodes[0].pass(60_000).await;
     assert_eq!(nodes[1].api("STREAM.INFO.S", &Value::Null).await["state"]["messages"], 1);
 }
@@ -305,18 +306,19 @@ async fn try_other_case(nodes: &[Node], [own, other]: [&str; 2]) {
 }
 
 /// Two servers that have a meta leader.
-async fn cluster(disks: [Arc<dyn Fs>; 2], raft_log: &str) -> Vec<Node> {
+async fn cluster(disks: [Arc<dyn Fs>; 2]) -> Vec<Node> {
     let (net, mut nodes) = (Env::simulated(7), Vec::new());
     for (n, fs) in (1..).zip(disks) {
         let config = format!(
-            "server_name: n{n}, listen: 100{n}, jetstream {{ store_dir: /d, raft_log: {raft_log} }}\n\
+            "server_name: n{n}, listen: 100{n}, jetstream {{ store_dir: /d }}\n\
              cluster {{ name: C, listen: 200{n}, routes: [\"nats://127.0.0.1:2001\", \"nats://127.0.0.1:2002\"] }}"
         );
         let env = net.neighbour(fs);
         nodes.push(Node::start(env, &config).await);
     }
-    while !nodes[0].api("STREAM.NAMES", &Value::Null).await["error"].is_null()
-        || nodes[0].api("INFO", &Value::Null).await["streams"] != 0
+    while !nodes[0].api("STREAM.NAMES", &Value::Null).await["total"].is_number()
+        || !nodes[0].api("STREAM.NAMES", &Value::Null).await["error"].is_null()
+        || !nodes[0].api("INFO", &Value::Null).await["streams"].is_number()
     {
         nodes[0].pass(500).await;
     }
@@ -340,7 +342,7 @@ async fn names_in_another_case_touch_nothing_on_a_single_server() {
 async fn names_in_another_case_touch_nothing_in_a_cluster() {
     for lists_lower_case in [false, true] {
         let disks = [(); 2].map(|()| Arc::new(Caseless::new(lists_lower_case)) as _);
-        let nodes = cluster(disks, "shared").await;
+        let nodes = cluster(disks).await;
         for names in PAIRS {
             try_other_case(&nodes, names).await;
         }

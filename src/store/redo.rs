@@ -331,6 +331,11 @@ impl Redo {
         self.0.bytes.load(Ordering::Relaxed) >= max
     }
 
+    /// Whether no bytes were recorded since the last checkpoint began.
+    pub fn is_at_checkpoint(&self) -> bool {
+        self.0.bytes.load(Ordering::Relaxed) == 0
+    }
+
     /// Notes that a checkpoint begins. Returns the number of the last record that it covers.
     pub fn begin_checkpoint(&self) -> u64 {
         self.0.bytes.store(0, Ordering::Relaxed);
@@ -368,6 +373,11 @@ impl Redo {
     /// Keeps all records for a replay, after a sync of the files has failed. A later one may pass without writing them.
     pub fn keep(&self) {
         self.0.state.lock().is_kept = true;
+    }
+
+    /// Whether its records are [kept](Redo::keep).
+    pub fn is_kept(&self) -> bool {
+        self.0.state.lock().is_kept
     }
 
     /// Makes its records and trims durable. Blocks.

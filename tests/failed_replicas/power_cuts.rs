@@ -108,13 +108,7 @@ fn cut_power_at_rest_and_start_two(setting: &'static str) {
 
 #[test]
 fn two_of_three_serve_after_a_power_cut_at_rest() {
-    cut_power_at_rest_and_start_two("");
-}
-
-#[test]
-#[should_panic(expected = "two of three do not serve")]
-fn known_issue_a_log_of_its_own_is_in_doubt_after_any_power_cut() {
-    cut_power_at_rest_and_start_two("raft_log: per_group, sync_interval: '1s'");
+    ["", "sync_interval: '1s'"].into_iter().for_each(cut_power_at_rest_and_start_two);
 }
 
 #[test]

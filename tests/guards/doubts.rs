@@ -19,8 +19,12 @@ fn log_folder(server: &Server, prefix: &str) -> PathBuf {
     logs.find(|log| log.file_name().to_string_lossy().starts_with(prefix)).unwrap().path()
 }
 
-/// Leaves the beginning of a record at the end of a log.
+/// Gives a killed server's logs their folders, and leaves the beginning of a record at the end of one.
 fn tear(server: &Server, prefix: &str) {
+    let mut export = std::process::Command::new(server_binary());
+    assert!(
+        export.args(["store", "export"]).arg(server.store()).output().unwrap().status.success()
+    );
     let block = log_folder(server, prefix).join("msgs/1.blk");
     let start = fs::read(&block).unwrap()[..30].to_vec();
     fs::OpenOptions::new().append(true).open(block).unwrap().write_all(&start).unwrap();
@@ -39,9 +43,9 @@ fn await_health(server: &Server, query: &str) {
     });
 }
 
-/// Three servers with five messages in the stream `S`, and a folder for each log.
+/// Three servers with five messages in the stream `S`.
 fn five_messages() -> Vec<Server> {
-    let servers = cluster(3, &JETSTREAM.replace("store_dir", "raft_log: per_group, store_dir"));
+    let servers = cluster(3, JETSTREAM);
     let mut client = servers[0].client("");
     client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3}));
     (0..5).for_each(|_| drop(client.request("S", "", "old")));

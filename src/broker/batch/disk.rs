@@ -19,20 +19,16 @@ const TASK_WORKS_MIN: usize = 2;
 
 /// Work that a thread leaves to tasks.
 #[derive(Default)]
-pub(super) struct Left {
-    rare: Works,
-    usual: Works,
-}
+pub(super) struct Left(Works);
 
 impl Left {
     /// Takes the work that uses the disk more than `most`.
     pub(super) fn take_from(&mut self, works: &mut Works, most: DiskUse) {
         for _ in 0..works.len() {
             let Some(work) = works.pop_front() else { break };
-            match work.disk_use() {
-                disk_use if disk_use <= most => works.push_back(work),
-                DiskUse::Usual => self.usual.push_back(work),
-                _ => self.rare.push_back(work),
+            match work.disk_use() <= most {
+                true => works.push_back(work),
+                false => self.0.push_back(work),
             }
         }
     }
@@ -46,9 +42,8 @@ impl Left {
         account: Option<&Arc<Account>>,
     ) {
         let tasks = if hub.env.disk().is_slow() { 1 } else { hub.reader_tasks };
-        let rare = divide(self.rare, tasks).map(|works| (DiskUse::Rare, works));
-        let usual = divide(self.usual, tasks).map(|works| (DiskUse::Usual, works));
-        for (disk_use, mut works) in rare.chain(usual) {
+        let disk_use = DiskUse::Usual;
+        for mut works in divide(self.0, tasks) {
             let awaited = cause.kind.is_server().then(|| cause.await_disk());
             let (own_hub, poster, cause) = (hub.clone(), poster.clone(), cause.clone());
             let account = account.cloned();

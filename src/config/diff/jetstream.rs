@@ -36,7 +36,6 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
         stream_max_buffered_size,
         sync_interval,
         sync_always,
-        raft_log,
         failover_timeout,
         balance_leaders,
         account_default_domain,
@@ -90,9 +89,6 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
     }
     fixed("SyncInterval")(&old.sync_interval, sync_interval)?;
     fixed("SyncAlways")(&old.sync_always, sync_always)?;
-    if stays && old.raft_log != *raft_log {
-        return refused("jetstream raft_log");
-    }
     if old.failover_timeout != *failover_timeout {
         lines.push(format!("Reloaded: JetStream failover_timeout = {failover_timeout:?}"));
     }

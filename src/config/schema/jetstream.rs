@@ -17,7 +17,7 @@ keys! {
             Size, default "3/4 of the free space", reloads Partly;
         /// `always` syncs before each acknowledgement; with a duration, [a power cut loses messages](durability.md#if-you-want-less)
         SyncInterval("sync_interval", "sync"): Duration, default "`always`", reloads No;
-        /// `shared`: [one Raft log](clusters.md#one-log-for-all-groups) for all groups; or `per_group`
+        /// can only be `shared`: [one Raft log](clusters.md#one-log-for-all-groups) for all groups
         RaftLog("raft_log"): String, default "`shared`", reloads No, OnlyHere;
         /// [replace the leaders](clusters.md#failover) of a server that is silent for so long; at least `"750ms"`
         FailoverTimeout("failover_timeout"): Seconds, default "`\"1.25s\"`", reloads Yes, OnlyHere;

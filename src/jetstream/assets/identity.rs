@@ -12,7 +12,6 @@ use super::Assets;
 use crate::base::json;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::consumer::Consumer;
-use crate::jetstream::group::Group;
 use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::identity::Identity;
 use crate::jetstream::stream::JsAccount;
@@ -48,22 +47,15 @@ impl Assets {
     /// Continues the history of the meta log, or begins a new one if the store `may_have_lost` writes.
     /// Returns whether there was one, which upstream's stores lack. Blocks.
     pub fn open_history(&self, may_have_lost: bool) -> bool {
-        let (fs, path) =
-            (self.ctx.hub.env.fs(), Group::dir(&self.ctx, META).join(Note::History.file()));
-        let saved = self.note(META, Note::History).and_then(|saved| String::from_utf8(saved).ok());
+        let logs = self.node.shared_logs();
+        let saved = logs.note(META, Note::History).and_then(|saved| String::from_utf8(saved).ok());
         let had_one = saved.is_some();
         let saved = saved.filter(|saved| !may_have_lost && saved.len() == HISTORY_LEN);
         self.history.get_or_init(|| {
             saved.unwrap_or_else(|| {
                 let new = self.ctx.hub.rng().letters(HISTORY_LEN);
-                if let Some(shared) = self.node.shared_logs() {
-                    shared.save_note(META, Note::History, new.as_bytes());
-                    shared.sync();
-                } else if let Err(e) = fs.replace(&path, new.as_bytes(), MODE) {
-                    self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
-                    // Without the file, the next start begins yet another history.
-                    let _ = fs.remove_file(&path);
-                }
+                logs.save_note(META, Note::History, new.as_bytes());
+                logs.sync();
                 new
             })
         });
@@ -84,16 +76,7 @@ impl Assets {
 
     /// Like [`Assets::saved_identity`], for the log of a group.
     pub(super) fn identity_of_log(&self, group: &str) -> Option<SavedIdentity> {
-        json::from_slice(&self.note(group, Note::Identity)?).ok()
-    }
-
-    fn note(&self, group: &str, note: Note) -> Option<Vec<u8>> {
-        match self.node.shared_logs() {
-            Some(shared) => shared.note(group, note),
-            None => {
-                self.ctx.hub.env.fs().read(&Group::dir(&self.ctx, group).join(note.file())).ok()
-            }
-        }
+        json::from_slice(&self.node.shared_logs().note(group, Note::Identity)?).ok()
     }
 
     /// Whether the table has followed the asset since its folder was written.
@@ -123,7 +106,7 @@ impl Assets {
         })
     }
 
-    /// Saves an asset's identity in its folder and in that of its log, where they exist.
+    /// Saves an asset's identity in its folder and in its log, where they exist.
     /// `created` is the time in its `meta.inf`. Blocks.
     pub(super) fn save_identity(
         &self,
@@ -136,10 +119,8 @@ impl Assets {
         // Nothing else tells the only copy of a stream from its successor.
         let is_durable =
             self.ctx.options.load().sync_always || created < identity.created || is_only_copy;
-        let (group, shared) = (identity.group.clone(), self.node.shared_logs());
-        let log = (!group.is_empty() && shared.is_none()).then(|| Group::dir(&self.ctx, &group));
-        let content = self.encoded(identity);
-        shared.inspect(|shared| shared.save_note(&group, Note::Identity, &content));
+        let (group, content) = (identity.group.clone(), self.encoded(identity));
+        self.node.shared_logs().save_note(&group, Note::Identity, &content);
         let fs = self.ctx.hub.env.fs();
         // A power cut may leave a folder without its identity only if it also begins a new history.
         // A meta log that is always synced keeps its history.
@@ -149,13 +130,12 @@ impl Assets {
             true => fs.replace(path, &content, MODE),
             false => fs.write(path, &content, MODE),
         };
-        for path in log.as_deref().into_iter().chain(dir).map(|dir| dir.join(IDENTITY)) {
-            if !fs.read(&path).is_ok_and(|saved| saved == content)
-                && let Err(e) = write(&path)
-                && e.kind() != ErrorKind::NotFound
-            {
-                self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
-            }
+        if let Some(path) = dir.map(|dir| dir.join(IDENTITY))
+            && !fs.read(&path).is_ok_and(|saved| saved == content)
+            && let Err(e) = write(&path)
+            && e.kind() != ErrorKind::NotFound
+        {
+            self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
         }
     }
 }

@@ -12,7 +12,6 @@ use crate::base::sorted::SortedSet;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::consumer::StreamExt;
-use crate::jetstream::group::Group;
 use crate::jetstream::plan::assignment::{RaftGroup, StreamAssignment};
 use crate::jetstream::plan::placement::group_name;
 use crate::jetstream::plan::stream_config::check_new;
@@ -125,10 +124,7 @@ impl Assets {
         group: &str,
         is_deleted: bool,
     ) -> io::Result<Option<PathBuf>> {
-        match self.node.shared_logs() {
-            Some(shared) => shared.discard(system, group, is_deleted).map_err(io::Error::other),
-            None => self.discard(system, &Group::dir(&self.ctx, group), is_deleted),
-        }
+        self.node.shared_logs().discard(system, group, is_deleted).map_err(io::Error::other)
     }
 
     /// Discards the folder of a purged stream whose account has no JetStream here. The next sweep
@@ -285,21 +281,14 @@ impl Assets {
             table.groups().filter(|group| group.has(self.node.id)).map(|group| &*group.name);
         let used: SortedSet<_> =
             assigned.chain(running.iter().map(|group| &*group.name)).chain([META]).collect();
-        let logs = match self.node.shared_logs() {
-            Some(shared) => shared.names(),
-            None => self.list(&Group::dir(&self.ctx, "")).iter().map(|dir| name_of(dir)).collect(),
-        };
+        let logs = self.node.shared_logs().names();
         // Some disks list all names in lower case.
         let is_used = |name: &str| {
             used.contains(name) || used.iter().any(|group| group.eq_ignore_ascii_case(name))
         };
         logs.iter().filter(|name| !is_used(name)).try_for_each(|name| {
             let discard = |is_deleted| self.discard_log(system, name, is_deleted);
-            // A folder that begins with a dot was being removed.
-            match name.starts_with('.') {
-                true => discard(true).map(drop),
-                false => self.discard_replica(table, self.identity_of_log(name), discard),
-            }
+            self.discard_replica(table, self.identity_of_log(name), discard)
         })
     }
 }

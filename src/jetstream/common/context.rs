@@ -33,7 +33,7 @@ use tokio::sync::{Notify, watch};
 
 /// The maximum number of threads that write streams to disk.
 const COMMIT_THREADS: usize = 8;
-/// The maximum number of Raft groups that save a vote at the same time.
+/// The maximum number of Raft groups whose mailbox is emptied, or whose leader is moved, at the same time.
 const ELECTION_THREADS: usize = 32;
 /// The maximum number of groups that transfer their leadership at the same time. More elections would
 /// delay each other's heartbeats.
@@ -87,7 +87,7 @@ pub struct Context {
     pub(in crate::jetstream) stream_failed: Notify,
     /// Writes the files of consumers.
     pub(crate) consumer_syncs: ConsumerSyncs,
-    /// Threads for the input of Raft groups that may cause a sync.
+    /// Threads for the mailboxes of Raft groups, and for moves of their leaders.
     pub elections: ThreadShare,
     /// Places for the leadership transfers of all groups.
     pub(in crate::jetstream) transfers: ThreadShare,

@@ -37,7 +37,7 @@ const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(50), Duration::
 /// The time from a write to the sync of its file, which lets the log drop its record.
 pub const CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 
-/// The log of a running server. It has none with `raft_log: per_group`, or if there was no room for one.
+/// The log of a running server. A single server has none if there was no room for one.
 #[derive(Debug)]
 pub struct ServerLog {
     open: OnceLock<Arc<RedoLog>>,

@@ -63,7 +63,6 @@ use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tally::Held;
 use crate::broker::{Account, Endpoint, Posts, service};
-use crate::config::jetstream::RaftLog;
 use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::common::overhead::Charge;
 use crate::jetstream::common::policy::Policy;
@@ -278,12 +277,7 @@ impl Consumer {
             paused: config.pause_until.is_some_and(|until| until.unix_ns() > wall_ns),
         };
         let id = stream.lock().readers.next_id();
-        let has_folders = stream.ctx.options.load().raft_log == RaftLog::PerGroup;
-        let disk_use = match stream.disk_use() {
-            // It may get a group later, which saves its votes there.
-            DiskUse::Never if stream.ctx.is_clustered() && has_folders => DiskUse::Rare,
-            disk_use => disk_use,
-        };
+        let disk_use = stream.disk_use();
         let consumer = Arc::new_cyclic(|me| Self {
             id,
             ctx,

@@ -57,7 +57,7 @@ impl Group {
             for action in actions.drain(..) {
                 self.act(state, action, now)?;
             }
-            self.report_saved(state, now)?;
+            self.report_saved(state);
         }
         Ok(())
     }
@@ -100,11 +100,11 @@ impl Group {
                 state.count_memory();
             }
             Action::Truncate { last } => {
-                log.truncate(last, now_ns)?;
+                log.truncate(last)?;
                 state.unsaved = state.unsaved.filter(|(_, index)| *index <= last);
             }
             Action::SaveSnapshot { snapshot, keeps_rest } => {
-                log.save_snapshot(&snapshot, keeps_rest, now_ns)?;
+                log.save_snapshot(&snapshot, keeps_rest)?;
                 state.unsaved = state.unsaved.filter(|_| keeps_rest);
             }
             Action::Restore(snapshot) => state.events.add(Event::Restore(snapshot)),

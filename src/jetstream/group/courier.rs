@@ -1,7 +1,7 @@
 //! While many groups have entries in flight, new ones leave together: in one write to each route, and one to the
 //! shared log. They only wait until the tasks that are ready have run.
 
-use super::{Group, State, Syncs};
+use super::{Group, State};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::Sort as _;
 use crate::base::tally::Tally;
@@ -29,7 +29,7 @@ impl Default for Courier {
 impl Group {
     /// To be called before a proposal. Has the courier send and write it, if that pays.
     pub(super) fn call_courier(&self, state: &mut State) {
-        let Syncs::Shared(logs) = &self.syncs else { return };
+        let logs = &self.logs;
         let busy = &logs.courier.busy;
         if !state.core.is_leader() {
             return;

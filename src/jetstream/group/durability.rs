@@ -3,25 +3,12 @@
 //! No thread waits for a sync of the shared log. The messages that follow a vote are held until it
 //! has ended.
 
-use super::log::GroupLog;
-use super::{Group, SharedLogs, State};
-use crate::base::Mono;
+use super::{Group, State};
 use crate::base::disk::DiskUse;
 use crate::broker::{Posts, Work};
 use crate::jetstream::common::log::{Output, Sender};
 use crate::raft::core::Position;
-use crate::raft::log::LogError;
-use crate::store::commit::{CommitError, CommitHandle, Syncable};
-use crate::store::stream::StoreError;
-use std::io;
 use std::sync::{Arc, Weak};
-
-/// Who syncs a group's log.
-#[derive(Debug)]
-pub enum Syncs {
-    Own(CommitHandle),
-    Shared(Arc<SharedLogs>),
-}
 
 /// What a sync of the shared log covers.
 #[derive(Clone, Copy, Debug)]
@@ -31,47 +18,6 @@ pub struct SyncRequest {
     /// The group's count of requests.
     number: u64,
     last: Position,
-}
-
-/// The commit pool's handle on a group's folder.
-pub struct Syncer(pub Weak<Group>);
-
-impl Syncable for Syncer {
-    fn sync(&self) -> io::Result<u64> {
-        let Some(group) = self.0.upgrade() else { return Ok(0) };
-        let (last, batch) = {
-            let mut state = group.state.lock();
-            let last = state.core.last();
-            state.syncing = (last.term, last.index);
-            let last = state.syncs_requested;
-            let Some(log) = state.log.as_mut().and_then(GroupLog::folder) else { return Ok(last) };
-            match log.begin_sync() {
-                Ok(batch) => (last, batch),
-                Err(LogError::Store(StoreError::Io(e))) => return Err(e),
-                Err(e) => return Err(io::Error::other(e)),
-            }
-        };
-        if let Some(batch) = batch {
-            group.ctx.latencies.time_sync(group.ctx.hub.env.clock(), || batch.run())?;
-        }
-        Ok(last)
-    }
-
-    fn committed(&self, outcome: Result<u64, &CommitError>) {
-        let Some(group) = self.0.upgrade() else { return };
-        match outcome {
-            Ok(_) => {
-                group.drive_outside_delivery(|state, now| {
-                    let (term, index) = state.syncing;
-                    state.core.persisted(now, term, index);
-                });
-            }
-            Err(e) => {
-                let error = LogError::Store(StoreError::Io(io::Error::other(e.to_string())));
-                group.fail(&mut group.state.lock(), &error);
-            }
-        }
-    }
 }
 
 /// Writes a group's entries to the shared log. It runs after all groups have handled a read, so the
@@ -106,7 +52,7 @@ struct Synced(Weak<Group>);
 impl Work for Synced {
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.0.upgrade() else { return };
-        let synced = group.ctx.log.wal().map_or(0, |wal| wal.synced());
+        let synced = group.logs.wal.synced();
         group.drive(posts, |state, now| {
             // Only the newest counts, so that the group answers all its entries at once.
             let count = state.awaited.partition_point(|request| request.position <= synced);
@@ -125,7 +71,7 @@ impl State {
 
     /// Holds later messages until what was saved so far is durable, unless it is already.
     pub(super) fn hold_messages(&mut self) {
-        if matches!(self.log, Some(GroupLog::Shared(_))) && !self.needs_sync() {
+        if self.log.is_some() && !self.needs_sync() {
             self.held.push((self.syncs_requested + 1, Posts::default()));
         }
     }
@@ -146,13 +92,10 @@ impl State {
 
 impl Group {
     /// The log must have all entries of the core.
-    pub(super) fn request_sync(&self, state: &mut State) {
+    fn request_sync(&self, state: &mut State) {
         state.syncs_requested += 1;
         let (number, last) = (state.syncs_requested, state.core.last());
-        let position = match &self.syncs {
-            Syncs::Own(syncs) => return syncs.request(number),
-            Syncs::Shared(logs) => logs.wal.position(),
-        };
+        let position = self.logs.wal.position();
         state.awaited.push(SyncRequest { position, number, last });
         let mut posts = Posts::default();
         posts.later(Arc::new(Synced(self.dispatcher.group())));
@@ -173,8 +116,8 @@ impl Group {
     /// Sends the last messages of a member that is about to close, such as its hand-over. Blocks.
     pub(super) fn send_held_messages(&self) {
         let awaited = self.state.lock().held.last().map(|(number, _)| *number);
-        if let (Some(number), Syncs::Shared(logs)) = (awaited, &self.syncs)
-            && logs.wal.sync().is_ok()
+        if let Some(number) = awaited
+            && self.logs.wal.sync().is_ok()
         {
             self.drive_outside_delivery(|state, _| {
                 state.syncs_ended = state.syncs_ended.max(number)
@@ -184,26 +127,10 @@ impl Group {
 
     /// Has new entries written, and the core told as soon as they are as durable as the configuration
     /// wants. Those that stay `unsaved` are for the [`Flusher`].
-    pub(super) fn report_saved(&self, state: &mut State, now: Mono) -> Result<(), LogError> {
-        if let Syncs::Shared(_) = self.syncs {
-            let waits = state.always_synced || state.log.as_ref().is_some_and(GroupLog::needs_sync);
-            if state.unsaved.take_if(|_| waits).is_some() || state.needs_sync() {
-                self.request_sync(state);
-            }
-            return Ok(());
-        }
-        let Some((term, index)) = state.unsaved.take() else { return Ok(()) };
-        if let Some(log) = &mut state.log {
-            log.flush()?;
-        }
-        if state.always_synced {
+    pub(super) fn report_saved(&self, state: &mut State) {
+        let waits = state.always_synced || state.log.as_ref().is_some_and(|log| log.needs_sync());
+        if state.unsaved.take_if(|_| waits).is_some() || state.needs_sync() {
             self.request_sync(state);
-            return Ok(());
         }
-        state.core.persisted(now, term, index);
-        if state.sync_at.is_none() {
-            state.sync_at = Some(now.after(self.ctx.options.load().ack_sync_delay()));
-        }
-        Ok(())
     }
 }

@@ -1,6 +1,5 @@
 //! A group's Raft subjects and the dispatch of incoming messages.
 
-use super::log::GroupLog;
 use super::{Group, Kind, State, reads};
 use crate::base::disk::DiskUse;
 use crate::base::{Mono, Rng};
@@ -203,58 +202,18 @@ impl Input {
     }
 }
 
-impl State {
-    /// Whether this input is likely to change the term, the vote or the log's mark, which a
-    /// folder syncs at once.
-    pub(super) fn may_sync(&self, input: &Input) -> bool {
-        let core = &self.core;
-        let Some(GroupLog::Folder(log)) = &self.log else { return false };
-        let marks = |entry: &AppendEntry| !entry.is_empty() && !log.is_marked();
-        match input {
-            _ if !core.is_vote_saved() => true,
-            Input::Live(entry, _) => {
-                entry.header.sender_term() > core.term() || core.is_doubtful() || marks(entry)
-            }
-            Input::CatchUp(entry, ..) => entry.header.sender_term() > core.term() || marks(entry),
-            Input::VoteRequest(request, _) => {
-                request.candidate != core.id() && request.term >= core.term()
-            }
-            Input::Vote(vote) | Input::PreVote(PreVoteResponse { vote, .. }) => {
-                core.is_pre_voting()
-                    || core.is_candidate()
-                    || core.is_doubtful()
-                    || vote.term > core.term()
-            }
-            Input::Answer { answer, .. } => answer.term > core.term(),
-            Input::Due(now) => !core.is_leader() && *now >= core.deadline(),
-            Input::Proposal(..)
-            | Input::Removal(_)
-            | Input::Disconnected(_)
-            | Input::ResumeHeartbeats => false,
-        }
-    }
-}
-
 impl Group {
-    /// Handles input in order: on this thread up to the first that may sync, and the rest on a
-    /// blocking one.
+    /// Handles input in order: on this thread, unless earlier input waits in the mailbox.
     pub(super) fn dispatch(
         self: &Arc<Self>,
         inputs: impl Iterator<Item = Input>,
         posts: &mut Posts,
     ) {
-        let mut inputs = inputs.peekable();
-        if !self.mailbox.is_busy() && !self.ctx.hub.env.buggify("late mail") {
-            // All messages of one read are handled before anything is written or answered.
-            self.drive(posts, |state, now| {
-                while let Some(input) = inputs.next_if(|input| !state.may_sync(input)) {
-                    self.receive(state, now, input);
-                }
-            });
+        if self.mailbox.is_busy() || self.ctx.hub.env.buggify("late mail") {
+            return self.defer(inputs);
         }
-        if inputs.peek().is_some() {
-            self.defer(inputs);
-        }
+        // All messages of one read are handled before anything is written or answered.
+        self.drive(posts, |state, now| inputs.for_each(|input| self.receive(state, now, input)));
     }
 
     /// Whether an entry brings messages that would use up the disk's reserve, in the log and the stream.
@@ -303,9 +262,6 @@ impl Group {
             Input::ResumeHeartbeats => core.resume_heartbeats(now),
             Input::Due(due) => {
                 state.timer.take_if(|at| *at <= due);
-                if state.sync_at.take_if(|at| *at <= due).is_some() {
-                    self.request_sync(state);
-                }
                 state.compact_if_due(due);
                 if !state.core.is_leader() && now >= state.core.deadline() {
                     self.update_pre_voters(&mut state.core);

@@ -1,9 +1,6 @@
-//! Keeps syncs off the threads that serve all groups.
+//! Input from a task that must not wait for a group's lock, such as the one that watches all servers' pulses.
 //!
-//! A vote must be durable before it is sent. If a route's reader or the timer task waited for that,
-//! the groups of a server would hold their elections one after the other, and stall all other
-//! traffic meanwhile. So input that may cause a sync goes to the group's mailbox, which a blocking
-//! thread empties. Later input queues behind it, without taking the group's lock.
+//! A blocking thread empties the mailbox. Later input queues behind it, without taking that lock.
 
 use super::Group;
 use super::input::Input;
@@ -31,8 +28,8 @@ impl Mailbox {
 }
 
 impl Group {
-    /// Whether a network thread that takes the group's lock might wait for the disk.
-    pub fn may_be_syncing(&self) -> bool {
+    /// Whether input waits that may change the member's role.
+    pub fn has_mail(&self) -> bool {
         self.mailbox.is_busy()
     }
 

@@ -11,7 +11,6 @@
 //! | `info.rs` | the `cluster` field of API responses |
 //! | `extensions.rs` | whether the leader runs the extensions |
 //! | `setup.rs` | how a group begins |
-//! | `log.rs` | a member's log, in a folder or in the shared log |
 //! | `shared_logs.rs` | the part of all groups in the server's log |
 //! | `open.rs` | opening or creating the log |
 //! | `actions.rs` | executing the core's actions |
@@ -38,8 +37,7 @@
 //!
 //! A group has no task or thread. The thread that brings a message, a proposal or a deadline drives
 //! it: the core decides, its actions run under the group's lock, and messages to peers leave in
-//! order. The owner gets commits afterwards, without that lock. Only input that may cause a sync
-//! goes to a blocking thread.
+//! order. The owner gets commits afterwards, without that lock.
 //!
 //! The owner gets one event at a time, on a blocking thread if it may wait for the disk. None is
 //! skipped: `ApplyResult` says what follows one that the owner cannot read or finish.
@@ -53,8 +51,7 @@
 //! A leader that cannot go on steps down at once, without a hand-over. While the disk is stalled
 //! (`base::disk`), the groups in files fall silent. The server's pulses tell the others, which then
 //! act as if its routes had closed. Groups in memory go on, since their entries need no sync,
-//! only their votes and the like. With a folder for each group they write those themselves, in
-//! turns at the disk that are apart from those of files (`DiskUse::Rare`).
+//! only their votes and the like.
 
 mod actions;
 mod balance;
@@ -70,7 +67,6 @@ pub mod info;
 mod input;
 mod invariants;
 mod lifecycle;
-mod log;
 mod mailbox;
 mod memory;
 mod meta_view;
@@ -121,18 +117,15 @@ use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Timed, TimerLane};
 use crate::model::StorageType;
 use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start, TIMER_GRID};
-use crate::raft::log::LogError;
+use crate::raft::log::{LogError, SharedLog};
 use crate::raft::wire::{AppendEntryResponse, Batch, PeerId};
-use crate::store::file::{layout, spelling};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use durability::{SyncRequest, Syncer, Syncs};
+use durability::SyncRequest;
 use input::{Input, Subjects};
-use log::GroupLog;
 use mailbox::Mailbox;
 use owner::{EventDispatcher, EventQueue};
 use reads::Reads;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -193,22 +186,20 @@ pub struct Group {
     aborted: AtomicBool,
     /// Whether the next beat is to look at this group.
     is_idle: AtomicBool,
-    syncs: Syncs,
+    logs: Arc<SharedLogs>,
 }
 
 /// What the group's lock guards.
 struct State {
     core: Core,
     /// `None` once the group is closed.
-    log: Option<GroupLog>,
+    log: Option<Box<SharedLog>>,
     always_synced: bool,
     recent: EntryCache,
     memory: Option<Charge>,
     footprint: Footprint,
     /// The last entry that was added to the log and not reported to the core.
     unsaved: Option<(u64, u64)>,
-    /// Term and index of the last entry that was in the log when its last sync began.
-    syncing: (u64, u64),
     /// Counts the requests for a sync. Indexes will not do, since a truncated log uses them again.
     syncs_requested: u64,
     /// The last of them that a sync of the shared log has covered.
@@ -219,8 +210,6 @@ struct State {
     held: Vec<(u64, Posts)>,
     /// When this member, as the leader, appended the entries that are not committed yet.
     uncommitted: Underway,
-    /// When the log is to be synced.
-    sync_at: Option<Mono>,
     /// Messages queued behind those being sent.
     outbox: Posts,
     /// A thread is sending this group's messages.
@@ -271,12 +260,10 @@ impl Group {
         let always_synced = ctx.options.load().sync_always && setup.storage == StorageType::File;
         let disk_use = match setup.storage {
             StorageType::File => DiskUse::Usual,
-            StorageType::Memory if node.shared_logs().is_some() => DiskUse::Never,
-            // It saves its votes in a folder.
-            StorageType::Memory => DiskUse::Rare,
+            StorageType::Memory => DiskUse::Never,
         };
         let account = setup.labels.get("account").unwrap_or(&system.name).clone();
-        let (mut opened, existed) = open::open(node, &setup, always_synced)?;
+        let (mut opened, existed) = open::open(node, &setup)?;
         for finding in &opened.findings {
             ctx.hub.log.warn(format_args!("RAFT [{}] {finding}", setup.name));
         }
@@ -313,7 +300,7 @@ impl Group {
         }
         if setup.preferred == Some(core.id()) && core.term() == 0 {
             core.campaign_first(now);
-        } else if setup.managed && open::was_leading(&core, &mut opened.log) {
+        } else if setup.managed && open::was_leading(&core, &opened.log) {
             core.campaign_soon(now);
         }
         core.restarted(now);
@@ -343,19 +330,17 @@ impl Group {
                 Rank::Group,
                 State {
                     core,
-                    log: Some(opened.log),
+                    log: Some(Box::new(opened.log)),
                     always_synced,
                     recent: EntryCache::default(),
                     memory: None,
                     footprint: ctx.memory.part(),
                     unsaved: None,
-                    syncing: (0, 0),
                     syncs_requested: 0,
                     syncs_ended: 0,
                     awaited: Vec::new(),
                     held: Vec::new(),
                     uncommitted: Underway::default(),
-                    sync_at: None,
                     outbox: Posts::default(),
                     sending: false,
                     awaits_courier: false,
@@ -382,10 +367,7 @@ impl Group {
             stays_until: AtomicU64::new(0),
             aborted: AtomicBool::new(false),
             is_idle: AtomicBool::new(false),
-            syncs: match node.shared_logs() {
-                Some(shared) => Syncs::Shared(shared.clone()),
-                None => Syncs::Own(ctx.commits.join(Arc::new(Syncer(me.clone())))),
-            },
+            logs: node.shared_logs().clone(),
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&group) as _;
         group.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
@@ -400,11 +382,6 @@ impl Group {
     pub fn begin(self: &Arc<Self>) {
         self.state.lock().events.allow();
         self.ctx.deadlines.set(Arc::<Self>::downgrade(self), Mono(0));
-    }
-
-    /// The folder of a group's log, unless that is shared.
-    pub fn dir(ctx: &Context, name: &str) -> PathBuf {
-        spelling::folder(ctx.hub.env.fs(), &ctx.system_dir().join(layout::GROUPS), name)
     }
 
     /// Whether its log is on a disk that takes no writes.
@@ -479,7 +456,7 @@ impl Group {
         self.ctx.hub.log.error(format_args!("RAFT [{}] Critical write error: {error}", self.name));
         self.shut_down(state);
         // Without its meta member, the server would go on serving streams that the cluster deletes.
-        let is_shared = self.ctx.log.wal().is_some_and(|wal| wal.is_failing());
+        let is_shared = self.logs.wal.is_failing();
         let concerns_all =
             |error: &&_| is_shared || self.name == META || concerns_all_streams(error);
         if let Some(error) = error.io().filter(concerns_all) {
@@ -496,7 +473,7 @@ impl Group {
     }
 
     /// Unregisters the group, unsubscribes, and returns the log.
-    fn close(&self, state: &mut State) -> Option<GroupLog> {
+    fn close(&self, state: &mut State) -> Option<Box<SharedLog>> {
         if let Some(node) = self.node.upgrade() {
             node.groups.remove(self);
         }
@@ -513,8 +490,7 @@ impl Group {
     }
 
     fn arm(&self, state: &mut State, now: Mono) {
-        let own = [state.sync_at, state.compaction.at].into_iter().flatten();
-        let next = own.fold(state.core.deadline(), Mono::min);
+        let next = state.compaction.at.into_iter().fold(state.core.deadline(), Mono::min);
         if state.timer.is_none_or(|at| at > next) {
             // A heartbeat usually moves an election timer on, so groups look at theirs together.
             let next = Some(next.floor(TIMER_GRID)).filter(|at| *at > now).unwrap_or(next);
@@ -614,7 +590,7 @@ impl Group {
         self.send_held_messages();
         self.save_at_end();
         let log = self.close(&mut self.state.lock());
-        if let Some(Err(e)) = log.map(GroupLog::stop) {
+        if let Some(Err(e)) = log.map(|log| log.stop()) {
             self.ctx.hub.log.error(format_args!("RAFT [{}] Error stopping: {e}", self.name));
         }
     }
@@ -623,14 +599,12 @@ impl Group {
     pub fn delete(&self) {
         self.send_held_messages();
         let log = self.close(&mut self.state.lock());
-        if let Some(Err(e)) = log.map(GroupLog::delete) {
+        if let Some(Err(e)) = log.map(|log| log.delete()) {
             self.ctx.hub.log.warn(format_args!("RAFT [{}] Error deleting: {e}", self.name));
         }
         // After a power cut, such a log would be trusted although its owner's files are gone.
-        if let Syncs::Shared(logs) = &self.syncs
-            && self.state.lock().always_synced
-        {
-            logs.sync();
+        if self.state.lock().always_synced {
+            self.logs.sync();
         }
     }
 }

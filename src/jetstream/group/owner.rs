@@ -26,9 +26,6 @@ const CONSECUTIVE_MAX: u32 = 32;
 /// After a slow event, tasks deliver the group's events for this many times as long as it took.
 const IN_TASKS_FACTOR: u32 = 100;
 
-/// While the disk is slow, a log in memory grows to this size without a snapshot.
-const PUT_OFF_BYTES: u64 = 32 << 20;
-
 /// An event for the owner of a group.
 #[derive(Clone, Debug)]
 pub enum Event {
@@ -414,9 +411,7 @@ impl Group {
             state.events.consecutive += 1;
             state.events.consecutive
         });
-        if !self.puts_off_snapshot()
-            && let Err(problem) = checked(|| self.compact_if_needed())
-        {
+        if let Err(problem) = checked(|| self.compact_if_needed()) {
             return self.abort(&problem);
         }
         match next {
@@ -428,13 +423,6 @@ impl Group {
             }
             Some(_) => self.deliver_in_task(),
         }
-    }
-
-    /// Whether a log in memory rather grows than wait for the disk, which has its snapshots.
-    fn puts_off_snapshot(&self) -> bool {
-        self.disk_use == DiskUse::Rare
-            && self.ctx.hub.env.disk().is_slow()
-            && self.state.lock().log.as_mut().is_some_and(|log| log.bytes() < PUT_OFF_BYTES)
     }
 
     fn deliver_in_task(self: &Arc<Self>) {

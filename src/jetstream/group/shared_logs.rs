@@ -2,9 +2,7 @@
 
 use super::Node;
 use super::courier::Courier;
-use crate::base::fs::is_no_room;
 use crate::base::lock::{Mutex, Rank};
-use crate::config::jetstream::RaftLog;
 use crate::jetstream::context::Context;
 use crate::raft::log::{LogError, Note};
 use crate::store::redo::is_folder_name;
@@ -27,24 +25,13 @@ pub struct SharedLogs {
 }
 
 impl Node {
-    /// Brings the Raft logs into the configured layout, before any group starts. Blocks.
+    /// Opens the shared log, and imports the groups' folders into it, before any group starts. Blocks.
     ///
     /// # Errors
     /// If they cannot be read or written.
     pub fn open_logs(self: &Arc<Self>) -> Result<(), LogError> {
         let (ctx, options) = (&self.ctx, self.ctx.options.load());
-        if options.raft_log == RaftLog::PerGroup {
-            return ctx.with_layout(|layout| layout.restore_folders()).map(drop);
-        }
-        let wal = match ctx.with_layout(|layout| layout.open_shared(options.sync_always)) {
-            Err(e) if e.io().is_some_and(is_no_room) && ctx.with_layout(|it| it.has_folders()) => {
-                ctx.hub.log.warn(format_args!(
-                    "RAFT The disk has no room for a shared log; each group keeps its own until a restart"
-                ));
-                return ctx.with_layout(|layout| layout.restore_folders()).map(drop);
-            }
-            opened => opened?,
-        };
+        let wal = ctx.with_layout(|layout| layout.open_shared(options.sync_always))?;
         ctx.use_log(&wal);
         let shared = Arc::new(SharedLogs {
             ctx: ctx.clone(),
@@ -57,9 +44,12 @@ impl Node {
         Ok(())
     }
 
-    /// The shared log, unless each group has a folder.
-    pub fn shared_logs(&self) -> Option<&Arc<SharedLogs>> {
-        self.shared_logs.get()
+    /// The shared log.
+    ///
+    /// # Panics
+    /// Before [`Node::open_logs`] has succeeded.
+    pub fn shared_logs(&self) -> &Arc<SharedLogs> {
+        self.shared_logs.get().expect("the log is opened before any group starts")
     }
 }
 

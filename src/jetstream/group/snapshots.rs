@@ -3,12 +3,11 @@
 //! A snapshot is due when the log is large, and at the latest a while after its first applied entry. So
 //! an idle group keeps no log, and a removed message does not outlast its stream's copy for long.
 
-use super::log::GroupLog;
-use super::{Group, Owner, State, Syncs};
+use super::{Group, Owner, State};
 use crate::base::Mono;
 use crate::base::limits::SHORT_LOG_BYTES;
 use crate::raft::core::{Checkpoint, Snapshot};
-use crate::raft::log::{Log, LogError, SnapshotWriter};
+use crate::raft::log::{LogError, SharedLog};
 use crate::store::stream::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +59,7 @@ impl Group {
     /// Has a snapshot taken at once if the log has this many bytes on disk.
     pub(super) fn compact_above(&self, bytes: u64) {
         self.drive_outside_delivery(|state, now| {
-            if state.log.as_mut().is_some_and(|log| log.is_in_files() && log.bytes() >= bytes) {
+            if state.log.as_ref().is_some_and(|log| log.is_in_files() && log.bytes() >= bytes) {
                 state.compact_by(now);
                 state.compact_if_due(now);
             }
@@ -102,14 +101,14 @@ impl Group {
             });
             let last = state.snapshot_at;
             let is_busy = || last.is_some_and(|at| self.ctx.now_ns().abs_diff(at) < BUSY_NS);
-            let is_full = |log: &mut GroupLog| match log.bytes() {
+            let is_full = |log: &SharedLog| match log.bytes() {
                 size if is_short && !log.is_in_files() => size >= SHORT_LOG_BYTES as u64,
                 size if size < bytes => false,
                 size => size / BUSY_GROWTH >= bytes || !log.is_in_files() || !is_busy(),
             };
             let is_early = || self.ctx.hub.env.buggify("early snapshot");
             held >= entries
-                || held > 0 && (is_due || state.log.as_mut().is_some_and(is_full) || is_early())
+                || held > 0 && (is_due || state.log.as_deref().is_some_and(is_full) || is_early())
         };
         if is_needed {
             self.compact(owner);
@@ -117,13 +116,13 @@ impl Group {
     }
 
     fn compact(self: &Arc<Self>, owner: Arc<dyn Owner>) {
-        let Some((checkpoint, writer)) = self.begin_snapshot(false) else { return };
+        let Some(checkpoint) = self.begin_snapshot(false) else { return };
         let Some(data) = owner.snapshot() else {
             return self.state.lock().core.abort_snapshot(&checkpoint);
         };
         let (group, waits) = (self.clone(), owner.waits_for_snapshots());
         let write = move || {
-            if let Err(e) = group.write_snapshot(&*owner, &checkpoint, writer.as_ref(), data) {
+            if let Err(e) = group.write_snapshot(&*owner, &checkpoint, data) {
                 group.state.lock().core.abort_snapshot(&checkpoint);
                 let log = &group.ctx.hub.log;
                 log.warn(format_args!("RAFT [{}] Snapshot was not written: {e}", group.name));
@@ -137,12 +136,10 @@ impl Group {
         self.state.lock().log.as_ref()?.load_snapshot().ok()?
     }
 
-    /// Only a folder has a writer.
-    fn begin_snapshot(&self, force: bool) -> Option<(Checkpoint, Option<SnapshotWriter>)> {
+    fn begin_snapshot(&self, force: bool) -> Option<Checkpoint> {
         let mut state = self.state.lock();
-        let writer = state.log.as_mut()?.folder().map(Log::snapshot_writer);
-        let checkpoint = state.core.begin_snapshot(force).ok()?;
-        Some((checkpoint, writer))
+        state.log.as_ref()?;
+        state.core.begin_snapshot(force).ok()
     }
 
     /// Writes a snapshot, and removes the entries that it covers. Blocks.
@@ -150,7 +147,6 @@ impl Group {
         &self,
         owner: &dyn Owner,
         checkpoint: &Checkpoint,
-        writer: Option<&SnapshotWriter>,
         data: Vec<u8>,
     ) -> Result<(), LogError> {
         let clock = self.ctx.hub.env.clock();
@@ -160,7 +156,6 @@ impl Group {
         let Checkpoint { end, peers, .. } = checkpoint;
         let (term, index) = (end.term, end.index);
         let snapshot = Snapshot { term, index, peers: peers.clone(), data: data.into() };
-        writer.map_or(Ok(()), |writer| writer.write(&snapshot))?;
         let mut state = self.state.lock();
         let wanted = state.core.finish_snapshot(checkpoint);
         state.snapshot_at = Some(self.ctx.now_ns());
@@ -170,37 +165,23 @@ impl Group {
             state.compaction.at = None;
             self.schedule_compaction(&mut state, || self.kept_for());
         }
-        let Some(writer) = writer else {
-            // No sync is needed: the shared log loses the entries only after it has the snapshot.
-            if let Some(log) = state.log.as_mut().filter(|_| wanted) {
-                log.save_snapshot(&snapshot, true, self.ctx.now_ns())?;
-            }
-            if let (true, Syncs::Shared(logs)) = (is_erased, &self.syncs) {
-                logs.wal.erase_removed();
-            }
-            state.count_memory();
-            return Ok(());
-        };
-        match state.log.as_mut().and_then(GroupLog::folder) {
-            Some(log) if wanted => log.name_snapshot(writer, *end)?,
-            _ => return Ok(writer.discard()?),
+        // No sync is needed: the shared log loses the entries only after it has the snapshot.
+        if let Some(log) = state.log.as_mut().filter(|_| wanted) {
+            log.save_snapshot(&snapshot, true)?;
         }
-        // The group goes on while the folder is synced, and while the removed files are closed.
-        drop(state);
-        writer.sync()?;
-        let mut state = self.state.lock();
-        let removed = state.log.as_mut().and_then(GroupLog::folder).map(|log| log.trim(*end));
+        if is_erased {
+            self.logs.wal.erase_removed();
+        }
         state.count_memory();
-        drop(state);
-        removed.transpose().map(drop)
+        Ok(())
     }
 
     /// Writes a final snapshot, so that the next start replays little. Blocks.
     pub(super) fn save_at_end(&self) {
         let Some(owner) = self.owner.upgrade() else { return };
-        let Some((checkpoint, writer)) = self.begin_snapshot(true) else { return };
+        let Some(checkpoint) = self.begin_snapshot(true) else { return };
         let written = match owner.snapshot() {
-            Some(data) => self.write_snapshot(&*owner, &checkpoint, writer.as_ref(), data),
+            Some(data) => self.write_snapshot(&*owner, &checkpoint, data),
             None => Ok(()),
         };
         if let Err(e) = written {

@@ -149,8 +149,7 @@ impl Cluster {
             self.node.meta.lock().earlier.extend(created);
         }
         // A meta log that was at rest is whole after a power cut, but the assets' folders need not be.
-        let may_have_lost = status.is_doubtful
-            || self.node.shared_logs().is_some_and(|logs| logs.follows_power_cut());
+        let may_have_lost = status.is_doubtful || self.node.shared_logs().follows_power_cut();
         let has_run = self.assets.open_history(may_have_lost);
         self.node.meta.lock().may_lack_identities = has_run && may_have_lost;
         let is_new = status.term == 0;
@@ -181,9 +180,7 @@ impl Cluster {
 
     /// Runs migrations and upkeep, forever.
     pub async fn run(self: Arc<Self>) {
-        if let Some(shared) = self.node.shared_logs() {
-            self.ctx.tasks.spawn_abortable(shared.clone().run());
-        }
+        self.ctx.tasks.spawn_abortable(self.node.shared_logs().clone().run());
         self.ctx.tasks.spawn_abortable(Beats::run(self.node.clone()));
         self.ctx.tasks.spawn_abortable(Pulser::run(self.node.clone()));
         self.ctx.tasks.spawn_abortable(Balancer::run(self.node.clone()));

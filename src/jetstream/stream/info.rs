@@ -84,7 +84,11 @@ impl Stream {
 
     /// The stream's information in a list, which says nothing about the server.
     pub fn listed_info(&self) -> StreamInfo {
-        let mut state = self.state();
+        self.info_with(self.state())
+    }
+
+    /// The same with a given state.
+    pub fn info_with(&self, mut state: StreamState) -> StreamInfo {
         // Some consumers may be on other servers.
         let everywhere = self.replica().and_then(|replica| replica.consumer_count());
         state.consumer_count = everywhere.unwrap_or_else(|| self.num_client_consumers() as u64);

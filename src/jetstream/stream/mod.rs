@@ -73,6 +73,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+/// How long monitoring waits for a stream's lock.
+const MONITOR_PATIENCE: std::time::Duration = std::time::Duration::from_millis(50);
+
 /// A stream.
 #[derive(Debug)]
 pub struct Stream {
@@ -104,6 +107,8 @@ pub struct Stream {
     is_disk_error: AtomicBool,
     /// The position of its last write in the server's log.
     logged: AtomicU64,
+    /// See [`Stream::recent_state`].
+    last_state: Mutex<StreamState>,
     /// The first consumer that has failed an assertion. Health checks must not wait for `consumers`.
     pub aborted_consumer: OnceLock<String>,
     /// The bytes currently charged to the account.
@@ -137,6 +142,7 @@ impl Stream {
         let ingest = IngestState::new(account, config.clone(), store.get_mut());
         let syncs = matches!(store, Store::File(_));
         let removals = Removals::new(store.get());
+        let last_state = Mutex::new(Rank::Leaf, store.get().fast_state());
         let state = State { store, readers: Readers::new(account.ctx.log.wal()), removals, ingest };
         let stream = Arc::new(Self {
             ctx: account.ctx.clone(),
@@ -151,6 +157,7 @@ impl Stream {
             write_error: OnceLock::new(),
             is_disk_error: AtomicBool::new(false),
             logged: AtomicU64::new(0),
+            last_state,
             aborted_consumer: OnceLock::new(),
             unopened: Mutex::new(Rank::Leaf, Vec::new()),
             endpoint: OnceLock::new(),
@@ -235,6 +242,14 @@ impl Stream {
     /// Number of messages, first and last sequence and the like.
     pub fn state(&self) -> StreamState {
         self.lock().store.get().fast_state()
+    }
+
+    /// Like [`Stream::state`], for monitoring. While a write holds the stream up, it is the state after the last one.
+    pub fn recent_state(&self) -> StreamState {
+        match self.lock_within(MONITOR_PATIENCE) {
+            Some(state) => state.store.get().fast_state(),
+            None => self.last_state.lock().clone(),
+        }
     }
 
     /// Where its folder is if it is kept in files; `None` once its account is gone.

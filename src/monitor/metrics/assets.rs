@@ -67,7 +67,7 @@ impl AccountFigures {
 impl StreamFigures {
     fn read(stream: Arc<Stream>, with_consumers: bool) -> Self {
         let mut consumers = stream.client_consumers();
-        let state = StreamState { consumer_count: consumers.len() as u64, ..stream.state() };
+        let state = StreamState { consumer_count: consumers.len() as u64, ..stream.recent_state() };
         if !with_consumers {
             consumers.clear();
         }

@@ -58,14 +58,12 @@ async fn a_single_server_refuses_names_that_windows_forbids() {
 
 #[tokio::test(start_paused = true)]
 async fn names_from_the_meta_log_are_refused_too() {
-    for raft_log in ["shared", "per_group"] {
-        let disks = [CrashFs::windows(), CrashFs::windows()];
-        let nodes = cluster(disks.clone().map(|fs| Arc::new(fs) as _), raft_log).await;
-        try_names(&nodes[0], 2).await;
-        for (node, fs) in nodes.iter().zip(disks) {
-            node.server.shutdown().await;
-            assert_eq!(fs.forbidden_paths(), [""; 0].map(Path::new));
-        }
+    let disks = [CrashFs::windows(), CrashFs::windows()];
+    let nodes = cluster(disks.clone().map(|fs| Arc::new(fs) as _)).await;
+    try_names(&nodes[0], 2).await;
+    for (node, fs) in nodes.iter().zip(disks) {
+        node.server.shutdown().await;
+        assert_eq!(fs.forbidden_paths(), [""; 0].map(Path::new));
     }
 }
 

@@ -118,7 +118,7 @@ fn jetstream(options: &Options, findings: &mut Findings) {
     if options.cluster.port != 0 || options.gateway.port != 0 {
         findings.differs(
             "all Raft groups share one log, which upstream's server cannot read after a kill",
-            "Run \"nats-server store export\" before you go back, or set raft_log: per_group.",
+            "Run \"nats-server store export\" before you go back.",
         );
         findings.differs(
             "leaders spread over the servers by themselves, and leave one that falls silent",

@@ -6,7 +6,7 @@ use crate::cases::server::jetstream_cluster::cluster::{
     Cluster, ELECTION, SYS, cluster, cluster_with,
 };
 use crate::cases::server::jetstream_cluster::js::{Js, MS, SECOND, sequences};
-use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::export_folders;
 use crate::cases::server::jetstream_cluster::replicas::{
     consumer_led_by_first, extent, hand_lead, log_dir, raft_group, read_replica, replicas_hold,
     restart_with_snapshots, stream_led_by_first,
@@ -186,7 +186,7 @@ async fn under_load(cx: Cx) {
 }
 
 async fn with_a_damaged_consumer_log(cx: Cx) {
-    let mut cluster = cluster_with_folders(&cx).await;
+    let mut cluster = cluster_with(&cx, 3, "", "").await;
     let js = cluster.js(1).await;
     js.stream("S", 3, json!({})).await;
     let group =
@@ -197,6 +197,7 @@ async fn with_a_damaged_consumer_log(cx: Cx) {
         js.ack(message).await;
     }
     cluster.kill(0);
+    export_folders(&cx, &cluster, 0);
     // The log loses its second half, and ends with an entry that does not belong there.
     let block = log_dir(&cluster, 0, &group).join("msgs/1.blk");
     let bytes = std::fs::read(&block).unwrap();

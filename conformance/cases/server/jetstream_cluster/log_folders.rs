@@ -1,17 +1,37 @@
-//! For cases that look at the folders of Raft groups. By default, this server has those only after a
-//! clean stop.
+//! For cases that look at the folders of Raft groups, which this server has only after a clean stop or an export.
 
-use super::cluster::{Cluster, cluster_with};
+use super::cluster::Cluster;
 use crate::Cx;
+use nats_server::base::Env;
+use nats_server::base::fs::{OsFs, copy_tree};
+use nats_server::base::host::cache_id;
+use nats_server::raft::log::Layout;
+use std::path::{Path, PathBuf};
 
-/// Options of JetStream with which a running server has the folders, followed by `more`.
-pub(crate) fn with_folders(cx: &Cx, more: &str) -> String {
-    if cx.on_upstream() { more.to_owned() } else { format!("raft_log: per_group, {more}") }
+/// The folder with those of a server's groups. If the server has them in its shared log, this is the export of a
+/// copy, which lasts until the next call for that server.
+pub(crate) fn groups_dir(cluster: &Cluster, at: usize, system: &str) -> PathBuf {
+    let (store, env) = (cluster.store(at), &Env::os());
+    let copy = store.with_file_name("copy");
+    let export = || {
+        _ = std::fs::remove_dir_all(&copy);
+        copy_tree(&OsFs, &store.join(system), &OsFs, &copy.join(system)).ok()?;
+        let (dir, boot) = (copy.join(system), cache_id(env, &store));
+        let layout = Layout { env, store: &copy, dir, boot, keys: &|_| None, warn: &|_| {} };
+        layout.restore_folders().ok()
+    };
+    let groups = |store: &Path| store.join(system).join("_js_");
+    if !groups(&store).is_file() {
+        return groups(&store);
+    }
+    // The server may remove a file during the copy.
+    (0..20).find_map(|_| export()).expect("a copy of the shared log can be exported");
+    groups(&copy)
 }
 
-/// A ready cluster of three with those options.
-pub(crate) async fn cluster_with_folders(cx: &Cx) -> Cluster {
-    cluster_with(cx, 3, &with_folders(cx, ""), "").await
+/// The number of groups that have a log on a server.
+pub(crate) fn count_logs(cluster: &Cluster, at: usize) -> usize {
+    std::fs::read_dir(groups_dir(cluster, at, "$SYS")).into_iter().flatten().count()
 }
 
 /// Gives a killed server its folders.

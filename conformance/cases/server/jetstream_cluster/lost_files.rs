@@ -2,7 +2,6 @@
 
 use super::cluster::{Cluster, ELECTION, cluster, cluster_with, number};
 use super::js::{Js, followers_of, is_current, leader_of, stream};
-use super::log_folders::{cluster_with_folders, with_folders};
 use super::meddling::{consumer_copy, copy_folder, position};
 use super::replicas::{
     hand_lead, log_dir, messages_dir, raft_group, read_replica, replicas_hold, stream_led_by_first,
@@ -221,7 +220,7 @@ fn is_written(folder: &Path, text: &str) -> bool {
 
 /// A single replica has written a message when it acknowledges it. Of three, the logs have, and the stores follow.
 async fn writes(cx: &Cx, options: &str) {
-    let mut cluster = cluster_with(cx, 3, &with_folders(cx, options), "").await;
+    let mut cluster = cluster_with(cx, 3, options, "").await;
     let js = cluster.js(0).await;
     let mut count = 0;
     for (verb, size) in
@@ -236,14 +235,19 @@ async fn writes(cx: &Cx, options: &str) {
             count += 1;
             let text = format!("<message {count}>");
             assert_eq!(js.publish("S", &text).await, count);
-            let folder = match size {
-                1 => messages_dir(&cluster, leader_of(&info), "S"),
-                _ => log_dir(&cluster, leader_of(&info), &raft_group(&info)).join("msgs"),
-            };
-            let in_store = || is_written(&messages_dir(&cluster, leader_of(&info), "S"), &text);
+            let in_store = |at: usize| is_written(&messages_dir(&cluster, at, "S"), &text);
             // A snapshot may have replaced the log.
-            assert!(is_written(&folder, &text) || in_store(), "{text} of {size}");
-            eventually(PATIENCE, async || in_store()).await;
+            let has_it = |at: &usize| {
+                size > 1
+                    && is_written(&log_dir(&cluster, *at, &raft_group(&info)).join("msgs"), &text)
+                    || in_store(*at)
+            };
+            // Both followers may be quicker than their leader.
+            assert!(
+                has_it(&leader_of(&info)) || (0..3).filter(has_it).count() == 2,
+                "{text} of {size}"
+            );
+            eventually(PATIENCE, async || in_store(leader_of(&info))).await;
         }
         assert_eq!(cluster.same("S", size.into()).await["messages"], count);
     }
@@ -275,7 +279,7 @@ fn messages_in_snapshot(log: &Path) -> u64 {
 }
 
 async fn messages_are_written_before_their_snapshot(cx: Cx) {
-    let cluster = cluster_with_folders(&cx).await;
+    let cluster = cluster_with(&cx, 3, "", "").await;
     let js = cluster.js(0).await;
     let group = raft_group(&stream_led_by_first(&js, "S", json!({})).await);
     // Too small to be compressed. Megabytes of them make the servers compact their logs.
@@ -288,9 +292,9 @@ async fn messages_are_written_before_their_snapshot(cx: Cx) {
         std::future::pending::<()>().await;
     };
     let checks = join_all([0, 1, 2].map(async |at| {
-        let (log, mut covered) = (log_dir(&cluster, at, &group), 0);
+        let mut covered = 0;
         eventually(ELECTION, async || {
-            covered = messages_in_snapshot(&log);
+            covered = messages_in_snapshot(&log_dir(&cluster, at, &group));
             covered > 100
         })
         .await;

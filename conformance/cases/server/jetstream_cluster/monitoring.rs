@@ -1,8 +1,9 @@
 //! What each server of a cluster tells about itself.
 
+use super::cluster::cluster_with;
 use super::cluster::{ELECTION, SYS, cluster};
 use super::js::{followers_of, named, sequences};
-use super::log_folders::cluster_with_folders;
+use super::replicas::log_dir;
 use crate::Cx;
 use crate::kit::{eventually, free_port};
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ crate::cases! {
 
 async fn leaders_and_groups(cx: Cx) {
     crate::exercises!("http_endpoints", "/raftz|acc");
-    let cluster = cluster_with_folders(&cx).await;
+    let cluster = cluster_with(&cx, 3, "", "").await;
     let js = cluster.js(0).await;
     js.stream("TEST", 3, json!({})).await;
     js.consumer("TEST", "d", json!({})).await;
@@ -51,7 +52,7 @@ async fn leaders_and_groups(cx: Cx) {
             assert_eq!((&raftz[name]["state"], &raftz[name]["size"]), (&json!(state), &json!(3)));
         }
         for (group, kind) in groups.iter().zip(["stream", "consumer"]) {
-            let path = cluster.store(at).join("$SYS/_js_").join(group).join("meta.inf");
+            let path = log_dir(&cluster, at, group).join("meta.inf");
             let meta: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
             let metadata = &meta["metadata"];
             assert_eq!((&metadata["type"], &metadata["stream"]), (&json!(kind), &json!("TEST")));

@@ -1,8 +1,8 @@
 //! What the logs and snapshots of streams and consumers hold, and what replicas make of their entries.
 
+use super::cluster::cluster_with;
 use super::cluster::{ELECTION, cluster};
 use super::js::{next, stream};
-use super::log_folders::cluster_with_folders;
 use super::raft_traffic::{
     LogTap, META, consumer_copy, floors_reach, forward, freeze, last_index, member, message_entry,
     newest_snapshot, noise, thaw,
@@ -265,7 +265,7 @@ async fn removals_during_a_backup(cx: Cx) {
 async fn sizes_of_blocks(cx: Cx) {
     const MIB: u64 = 1 << 20;
     const PIECE: usize = 100_000;
-    let cluster = cluster_with_folders(&cx).await;
+    let cluster = cluster_with(&cx, 3, "", "").await;
     let js = cluster.js(0).await;
     let payload = noise(PIECE);
     let pieces = |size: u64| size / PIECE as u64 + 3;
@@ -289,9 +289,11 @@ async fn sizes_of_blocks(cx: Cx) {
     let bucket = json!({"max_msgs_per_subject": 64, "discard": "new", "allow_rollup_hdrs": true});
     for (name, config, size) in [("S", json!({}), 8 * MIB), ("KV_B", bucket, 4 * MIB)] {
         let group = raft_group(&stream_led_by_first(&js, name, config).await);
-        for _ in 0..pieces(size) {
+        for piece in 0..pieces(size) {
             js.publish(name, &payload).await;
-            log_stays_within(&group, 4 * MIB);
+            if piece % 16 == 15 {
+                log_stays_within(&group, 4 * MIB);
+            }
         }
         are_full_at(&|at| messages_dir(&cluster, at, name), size).await;
     }

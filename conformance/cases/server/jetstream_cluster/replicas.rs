@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, ELECTION, name};
 use super::js::{Js, named};
+use super::log_folders::groups_dir;
 use crate::kit::eventually;
 use data_encoding::BASE64;
 use futures_util::{StreamExt, stream};
@@ -96,9 +97,9 @@ pub(crate) async fn raft_state(cluster: &Cluster, at: usize, group: &str) -> Val
     cluster.server(at).json("/raftz?acc=$G").await["$G"][group].take()
 }
 
-/// The folder of a group's log on a server.
+/// The folder of a group's log on a server; see [`groups_dir`].
 pub(crate) fn log_dir(cluster: &Cluster, at: usize, group: &str) -> PathBuf {
-    cluster.store(at).join("$SYS/_js_").join(group)
+    groups_dir(cluster, at, "$SYS").join(group)
 }
 
 /// The folder of a stream's messages on a server.

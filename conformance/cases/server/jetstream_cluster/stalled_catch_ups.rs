@@ -2,7 +2,6 @@
 
 use super::cluster::{Cluster, ELECTION, cluster, cluster_with, name};
 use super::js::{Js, named, next};
-use super::log_folders::with_folders;
 use super::raft_traffic::{LogTap, META, member, noise};
 use super::replicas::{
     extent, hand_lead, log_dir, messages_dir, raft_group, read_replica, replicas_hold,
@@ -130,7 +129,7 @@ async fn an_unreadable_part(cx: Cx) {
 }
 
 async fn the_stream_is_deleted_meanwhile(cx: Cx) {
-    let mut cluster = Cluster::planned(&cx, 5, &with_folders(&cx, ""), "server_tags: [holder]");
+    let mut cluster = Cluster::planned(&cx, 5, "", "server_tags: [holder]");
     (3..5).for_each(|at| cluster.configure(at, "[holder]", "[other]"));
     cluster.start_all().await;
     cluster.ready().await;
@@ -191,7 +190,7 @@ async fn no_lead_without_the_messages(cx: Cx) {
 }
 
 async fn no_room_for_the_messages(cx: Cx) {
-    let mut cluster = cluster_with(&cx, 3, &with_folders(&cx, "max_file_store: 1GB"), "").await;
+    let mut cluster = cluster_with(&cx, 3, "max_file_store: 1GB", "").await;
     let js = cluster.js(0).await;
     let group = raft_group(&stream_led_by_first(&js, "S", json!({})).await);
     js.publish("S", &noise(200_000)).await;

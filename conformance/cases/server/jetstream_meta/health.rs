@@ -7,7 +7,7 @@ use crate::cases::server::jetstream_cluster::cluster::{
     Cluster, ELECTION, SYS, cluster, cluster_with,
 };
 use crate::cases::server::jetstream_cluster::js::{consumer, sequences, stream};
-use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::count_logs;
 use crate::cases::server::jetstream_cluster::replicas::{
     consumer_led_by_first, hand_lead, replicas_hold, restart_with_snapshots,
 };
@@ -121,7 +121,7 @@ async fn checks_spare_new_groups(cx: Cx) {
 }
 
 async fn checks_revive_nothing(cx: Cx) {
-    let servers = cluster_with_folders(&cx).await;
+    let servers = cluster_with(&cx, 3, "", "").await;
     let js = servers.js(0).await;
     let names = ["A", "B", "C", "D", "E"];
     for name in names {
@@ -140,7 +140,7 @@ async fn checks_revive_nothing(cx: Cx) {
             if jsz["streams"] != count
                 || jsz["consumers"] != 0
                 || jsz["ha_assets"] != count + 1
-                || entries(at, "$SYS/_js_") != count + 1
+                || count_logs(&servers, at) != count + 1
                 || entries(at, "$G/streams") != count
                 || consumers.sum::<usize>() > 0
             {

@@ -3,9 +3,10 @@
 use super::assets::{emptied, in_site, placed};
 use super::sites::{ACCOUNTS, Sites, formed, login};
 use crate::Cx;
+use crate::cases::server::jetstream_cluster::cluster::cluster_with;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
 use crate::cases::server::jetstream_cluster::js::{SECOND, next_json, take};
-use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::count_logs;
 use crate::kit::{eventually, in_time, patience};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
@@ -103,7 +104,7 @@ async fn mirrors_and_sources(cx: Cx) {
 }
 
 async fn short_lived_consumers(cx: Cx) {
-    let servers = cluster_with_folders(&cx).await;
+    let servers = cluster_with(&cx, 3, "", "").await;
     let js = servers.js(servers.follower().await).await;
     placed(&js, "S", 3, json!({"subjects": ["s.>"], "retention": "interest"})).await;
     let come_and_go = async |numbers: std::ops::Range<usize>| {
@@ -120,7 +121,7 @@ async fn short_lived_consumers(cx: Cx) {
             eventually(ELECTION, async || {
                 let jsz = servers.server(at).json("/jsz").await;
                 (jsz["consumers"] == 0 && jsz["ha_assets"] == 2)
-                    && (entries("$SYS/_js_"), entries("$G/streams/S/obs")) == (2, 0)
+                    && (count_logs(&servers, at), entries("$G/streams/S/obs")) == (2, 0)
             })
             .await;
         }

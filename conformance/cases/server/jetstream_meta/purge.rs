@@ -7,7 +7,7 @@ use crate::Cx;
 use crate::cases::jwt::{Account, Operator};
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
 use crate::cases::server::jetstream_cluster::js::Js;
-use crate::cases::server::jetstream_cluster::log_folders::with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::groups_dir;
 use crate::kit::eventually;
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ async fn with_account(cx: &Cx) -> (Cluster, Account, Account) {
     let account =
         operator.account(limits(json!({"disk_storage": -1, "streams": -1, "consumer": -1})));
     let mut sites = Sites::default();
-    sites.site("C", 3, &with_folders(cx, ""), "", &trusting(&operator, &[&system, &account]));
+    sites.site("C", 3, "", "", &trusting(&operator, &[&system, &account]));
     let servers = sites.launched(cx).await;
     servers.ready().await;
     (servers, system, account)
@@ -68,12 +68,14 @@ async fn populate(js: &Js) {
 
 /// Waits until all servers together have so many folders of groups, the meta group aside, and of streams.
 async fn folders_are(servers: &Cluster, [system, account]: [&Account; 2], wanted: [usize; 2]) {
-    let count = |below: String| -> usize {
-        let folders = (0..3).flat_map(|at| std::fs::read_dir(servers.store(at).join(&below)));
+    let count = |dir: &dyn Fn(usize) -> std::path::PathBuf| -> usize {
+        let folders = (0..3).flat_map(|at| std::fs::read_dir(dir(at)));
         folders.flatten().flatten().filter(|entry| entry.file_name() != "_meta_").count()
     };
-    let folders = [format!("{}/_js_", system.key()), format!("{}/streams", account.key())];
-    eventually(ELECTION, async || folders.clone().map(count) == wanted).await;
+    let groups = |at| groups_dir(servers, at, &system.key().to_string());
+    let streams = |at| servers.store(at).join(format!("{}/streams", account.key()));
+    eventually(ELECTION, async || [count(&streams), count(&groups)] == [wanted[1], wanted[0]])
+        .await;
 }
 
 async fn purge(servers: &Cluster, system: &Account, account: &Account) {

@@ -5,7 +5,7 @@ use super::sites::lead_meta;
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{ELECTION, cluster, cluster_with, number};
 use crate::cases::server::jetstream_cluster::js::{Js, consumer, next_json, sequences, stream};
-use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::count_logs;
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     META, consumer_copy, freeze, last_index, thaw,
 };
@@ -92,7 +92,7 @@ async fn creations_that_differ(cx: Cx) {
 }
 
 async fn creations_that_agree(cx: Cx) {
-    let servers = cluster_with_folders(&cx).await;
+    let servers = cluster_with(&cx, 3, "", "").await;
     let js = servers.js(0).await;
     placed(&js, "S", 3, json!({})).await;
     for _ in 0..3 {
@@ -110,7 +110,7 @@ async fn creations_that_agree(cx: Cx) {
         for at in 0..3 {
             eventually(PATIENCE, async || {
                 servers.server(at).json("/jsz").await["ha_assets"] == 2
-                    && std::fs::read_dir(servers.store(at).join("$SYS/_js_")).unwrap().count() == 2
+                    && count_logs(&servers, at) == 2
             })
             .await;
         }

@@ -3,9 +3,9 @@
 use super::assets::{consumer_request, placed, settled, update};
 use super::sites::lead_meta;
 use crate::Cx;
+use crate::cases::server::jetstream_cluster::cluster::cluster_with;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
 use crate::cases::server::jetstream_cluster::js::{Js, SECOND, sequences, with};
-use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     ASSIGN_CONSUMER, ASSIGN_STREAM, LogTap, META, REASSIGN_STREAM, REMOVE_CONSUMER, assign,
     floors_reach, member, newest_snapshot,
@@ -109,7 +109,7 @@ async fn another_group_for_a_consumer(cx: Cx) {
 
 /// Servers stop a stream that needs a newer one, and keep its files.
 async fn a_stopped_stream_leaves_its_group(cx: Cx) {
-    let (mut servers, js, mut log) = tap_meta(cluster_with_folders(&cx).await).await;
+    let (mut servers, js, mut log) = tap_meta(cluster_with(&cx, 3, "", "").await).await;
     placed(&js, "S", 3, json!({})).await;
     js.publish_many("S", 100).await;
     replicas_hold(&servers, "S", [100, 1, 100]).await;
@@ -185,7 +185,7 @@ async fn an_older_state(cx: Cx) {
 }
 
 async fn an_impossible_update(cx: Cx) {
-    let (mut servers, js, mut log) = tap_meta(cluster_with_folders(&cx).await).await;
+    let (mut servers, js, mut log) = tap_meta(cluster_with(&cx, 3, "", "").await).await;
     placed(&js, "S", 3, json!({})).await;
     js.publish_many("S", 10).await;
     replicas_hold(&servers, "S", [10, 1, 10]).await;

@@ -9,9 +9,7 @@ use crate::cases::server::jetstream_cluster::cluster::{
 use crate::cases::server::jetstream_cluster::js::{
     Js, SECOND, consumer, followers_of, leader_of, sequences, take,
 };
-use crate::cases::server::jetstream_cluster::log_folders::{
-    cluster_with_folders, export_folders, with_folders,
-};
+use crate::cases::server::jetstream_cluster::log_folders::export_folders;
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     META, consumer_copy, last_index, member, newest_snapshot, noise,
 };
@@ -224,7 +222,7 @@ async fn direct_consumers_are_no_orphans(cx: Cx) {
 }
 
 async fn stopped_or_disabled(cx: Cx) {
-    let mut servers = cluster_with_folders(&cx).await;
+    let mut servers = cluster_with(&cx, 3, "", "").await;
     lead_meta(&servers, 0).await;
     let js = servers.js(0).await;
     placed(&js, "S", 3, json!({})).await;
@@ -265,7 +263,7 @@ async fn a_lost_meta_log(cx: Cx) {
 }
 
 async fn deletions_after_the_snapshot(cx: Cx) {
-    let mut servers = cluster_with_folders(&cx).await;
+    let mut servers = cluster_with(&cx, 3, "", "").await;
     let js = servers.js(0).await;
     for (name, replicas) in [("AGAIN", 3), ("KEPT", 1)] {
         placed(&js, name, replicas, json!({})).await;
@@ -292,7 +290,7 @@ async fn deletions_after_the_snapshot(cx: Cx) {
 
 async fn thresholds_of_compaction(cx: Cx) {
     let mut setting = "meta_compact: 1000".to_owned();
-    let mut servers = cluster_with(&cx, 3, &with_folders(&cx, &setting), "").await;
+    let mut servers = cluster_with(&cx, 3, &setting, "").await;
     let js = servers.js(0).await;
     placed(&js, "S", 1, json!({"storage": "memory"})).await;
     let mut updates = 0;

@@ -7,7 +7,7 @@ use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
 use crate::cases::server::jetstream_cluster::filtered::{Filtered, filtered};
 use crate::cases::server::jetstream_cluster::js::{Js, stream};
-use crate::cases::server::jetstream_cluster::log_folders::with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::export_folders;
 use crate::cases::server::jetstream_cluster::meddling::{list, peer, position};
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     ASSIGN_CONSUMER, LogTap, META, REMOVE_CONSUMER, consumer_copy, floors_reach, forward,
@@ -371,7 +371,7 @@ async fn successors_keep_their_state(cx: Cx) {
 
 /// With this option a replica rebuilds its messages from its log, which here lacks them.
 async fn a_restart_while_scaling_from_one(cx: Cx) {
-    let (mut servers, js) = led_by_first(&cx, &with_folders(&cx, "sync_interval: always")).await;
+    let (mut servers, js) = led_by_first(&cx, "sync_interval: always").await;
     placed(&js, "S", 1, tags(&["S-2"])).await;
     update(&js, "S", 1, json!({})).await;
     js.publish_many("S", 3).await;
@@ -384,6 +384,7 @@ async fn a_restart_while_scaling_from_one(cx: Cx) {
     })
     .await;
     servers.kill(2);
+    export_folders(&cx, &servers, 2);
     // It ended before its first snapshot.
     for snapshot in std::fs::read_dir(log_dir(&servers, 2, &group).join("snapshots")).unwrap() {
         std::fs::remove_file(snapshot.unwrap().path()).unwrap();

@@ -6,11 +6,12 @@ use super::assets::{
 use super::sites::lead_meta;
 use crate::Cx;
 use crate::cases::server::cluster_loads::load::fill;
+use crate::cases::server::jetstream_cluster::cluster::cluster_with;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster, name};
 use crate::cases::server::jetstream_cluster::js::{
     Js, followers_of, leader_of, named, sequences, with,
 };
-use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::count_logs;
 use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
@@ -37,7 +38,7 @@ async fn scale(js: &Js, asset: &str, replicas: u8) -> Value {
 
 async fn names_of_groups(cx: Cx) {
     crate::exercises!("gap_areas", "2.9");
-    let servers = cluster_with_folders(&cx).await;
+    let servers = cluster_with(&cx, 3, "", "").await;
     let js = servers.js(0).await;
     js.stream("S", 1, json!({})).await;
     for (asset, kind) in [("S", 'S'), ("S.c", 'C')] {
@@ -67,10 +68,7 @@ async fn names_of_groups(cx: Cx) {
     }
     for at in 0..3 {
         emptied(servers.server(at)).await;
-        eventually(PATIENCE, async || {
-            std::fs::read_dir(servers.store(at).join("$SYS/_js_")).unwrap().count() == 1
-        })
-        .await;
+        eventually(PATIENCE, async || count_logs(&servers, at) == 1).await;
     }
 }
 

@@ -3,11 +3,12 @@
 use super::assets::{emptied, insist, placed, settled, tags, update};
 use super::sites::lead_meta;
 use crate::Cx;
+use crate::cases::server::jetstream_cluster::cluster::cluster_with;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster, name};
 use crate::cases::server::jetstream_cluster::js::{
     Js, SECOND, followers_of, leader_of, sequences, stream, with,
 };
-use crate::cases::server::jetstream_cluster::log_folders::cluster_with_folders;
+use crate::cases::server::jetstream_cluster::log_folders::count_logs;
 use crate::cases::server::jetstream_cluster::raft_traffic::{
     ASSIGN_CONSUMER, LogTap, META, assign, consumer_copy, floors_reach, freeze, member,
     newest_snapshot, thaw,
@@ -212,7 +213,7 @@ async fn down_and_up_while_away(cx: &Cx, with_snapshots: bool) {
 
 /// A replica that is deleted while it still applies entries would write its files again.
 async fn under_load(cx: Cx) {
-    let servers = cluster_with_folders(&cx).await;
+    let servers = cluster_with(&cx, 3, "", "").await;
     let js = servers.js(0).await;
     placed(&js, "S", 3, json!({})).await;
     js.consumer("S", "C", json!({"num_replicas": 3})).await;
@@ -247,10 +248,7 @@ async fn under_load(cx: Cx) {
         is_done.set(true);
     };
     tokio::join!(load, scaling);
-    let has_files = |at: usize| {
-        folder(at, "S").exists()
-            || std::fs::read_dir(servers.store(at).join("$SYS/_js_")).unwrap().count() > 1
-    };
+    let has_files = |at: usize| folder(at, "S").exists() || count_logs(&servers, at) > 1;
     eventually(ELECTION, async || !has_files(1) && !has_files(2)).await;
     never(Duration::from_millis(500), async || has_files(1) || has_files(2)).await;
     settled(&js, "S.C", 1, |at| at == 0).await;

@@ -30,6 +30,13 @@ async fn topics_are_subjects(cx: Cx) {
     nats.flush().await;
     let mut client = Client::connect(&server, "me").await;
     client.subscribe(&[("#", 0)]).await;
+    // Advisories and the session's record may arrive at any time.
+    let next_of_a_client = async |nats: &mut crate::kit::Raw| loop {
+        let came = nats.read_msg().await;
+        if !came.subject.starts_with('$') {
+            break came;
+        }
+    };
     for (topic, subject) in [
         ("/", "/./"),
         ("//", "/././"),
@@ -54,13 +61,10 @@ async fn topics_are_subjects(cx: Cx) {
     ] {
         client.publish(0, topic, "by mqtt").await;
         client.message(topic, "by mqtt").await;
-        let mut came = nats.read_msg().await;
-        while came.subject.starts_with('$') {
-            came = nats.read_msg().await;
-        }
+        let came = next_of_a_client(&mut nats).await;
         assert_eq!((came.subject.as_str(), came.payload.as_str()), (subject, "by mqtt"));
         nats.send(format!("PUB {subject} 7\r\nby nats\r\n")).await;
-        assert_eq!(nats.read_msg().await.subject, subject);
+        assert_eq!(next_of_a_client(&mut nats).await.subject, subject);
         client.message(topic, "by nats").await;
     }
 }

@@ -164,7 +164,7 @@ impl ClusterApi {
         lane: ApiLane,
     ) -> bool {
         let group = self.responsible_group(call, route.place, lane);
-        let is_ignored = !group.iter().chain(self.node.meta_group()).any(|it| it.may_be_syncing())
+        let is_ignored = !group.iter().chain(self.node.meta_group()).any(|it| it.has_mail())
             && matches!(self.role(call, route.place), Err(Outcome::Silence))
             && group.as_ref().is_none_or(|group| group.ceded_term().is_none())
             && !self.asks_about_new_asset(call, route.place);

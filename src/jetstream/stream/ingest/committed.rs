@@ -15,7 +15,6 @@ use crate::base::Rng;
 use crate::base::limits::LONG_STEP_BYTES;
 use crate::base::long_step::{self, BYTES_PER_UNIT};
 use crate::broker::Posts;
-use crate::config::jetstream::RaftLog;
 use crate::jetstream::common::response;
 use crate::jetstream::errors;
 use crate::jetstream::stream::replica::entries::MESSAGE;
@@ -245,9 +244,7 @@ impl Turn<'_> {
             (*since, *count) = (self.began, 0);
         }
         *count = count.saturating_add(1);
-        // Upstream's layout is chosen for folders that are fit for use after a kill.
-        let is_shared = || self.stream.ctx.options.load().raft_log == RaftLog::Shared;
-        if *count <= FLUSHES_PER_PERIOD || !is_shared() || !self.store.defer_flush(FLUSH_BYTES) {
+        if *count <= FLUSHES_PER_PERIOD || !self.store.defer_flush(FLUSH_BYTES) {
             return false;
         }
         self.plan(Task::Flush, self.now_ns.saturating_add(FLUSH_PERIOD.as_nanos() as i64));

@@ -456,7 +456,10 @@ impl Stream {
             let mut wants_sync = turn.finish();
             let Turn { is_changed, mut failed, held, taken, .. } = turn;
             ingest.ids_held.set(store.get().ids().bytes());
-            ingest.writes += u64::from(is_changed);
+            if is_changed {
+                ingest.writes += 1;
+                *self.last_state.lock() = store.get().fast_state();
+            }
             // A replicated stream has its changes in its Raft log.
             let is_alone = is_file && ingest.pipeline.is_none();
             if let Store::File(store) = store

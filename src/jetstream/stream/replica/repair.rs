@@ -109,8 +109,6 @@ impl Stream {
     pub fn may_hide_message(self: &Arc<Self>, error: &StoreError) -> bool {
         self.repair_after(error)
             || matches!(error, StoreError::Closed | StoreError::Io(_)) && !is_damage(error)
-            // A message that was never written may have displaced others until the next start.
-            || self.write_error().is_some()
     }
 
     /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether
@@ -120,6 +118,8 @@ impl Stream {
             is_damage(error) && replica.has_peers() && replica.lost_for_good(error).is_none()
         };
         self.replica().is_some_and(helps) && self.begin_repair()
+            // Until the stream is opened again, its files may lack messages that the log has.
+            || self.write_error().is_some()
     }
 
     /// Marks this replica as damaged. Returns whether it has a group to repair it.

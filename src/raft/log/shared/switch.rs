@@ -87,11 +87,6 @@ impl Layout<'_> {
         }
     }
 
-    /// Whether the logs are in folders.
-    pub fn has_folders(&self) -> bool {
-        self.is_folder(GROUPS).is_ok_and(|is_folder| is_folder == Some(true))
-    }
-
     /// Opens the shared log, and moves the groups' folders into it. [`Layout::tidy_up`] removes them.
     pub fn open_shared(&self, always_synced: bool) -> Result<Arc<Wal>, LogError> {
         let (fs, has_folders) = (self.env.fs(), self.is_folder(GROUPS)?);

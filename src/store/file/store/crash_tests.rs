@@ -342,6 +342,22 @@ fn a_replay_undoes_no_later_change_of_a_block() {
     }
 }
 
+#[test]
+fn bytes_whose_sync_has_failed_come_back_only_from_the_log() {
+    let (fs, mut store) = with_a_message();
+    let log = log::start(&fs).unwrap();
+    store.use_log(Some(&log)).unwrap();
+    for is_logged in [true, false] {
+        store.store(NewMessage { subject: b"a", ..NewMessage::default() }, NOW_NS).unwrap();
+        store.flush().unwrap();
+        is_logged.then(|| log.wal().sync().unwrap());
+    }
+    fs.fail_at(1, Fault::Io);
+    assert!(store.sync().is_err() && store.stop().is_err());
+    assert_eq!(reopen(&fs.kill()).fast_state().last_seq, 1);
+    assert_eq!(reopen(&log::replayed(fs.kill())).fast_state().last_seq, 2);
+}
+
 fn reopen(fs: &CrashFs) -> FileStore {
     let env = Env::simulated_on(2, Arc::new(fs.clone()));
     FileStore::open(&env, Path::new(DIR), options(None), NOW_NS).unwrap().store

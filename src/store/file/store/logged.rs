@@ -19,6 +19,8 @@ pub(super) struct Logged {
     blocks: Vec<(u32, u64)>,
     /// The last block that was written, its length, and its last bytes.
     end: Option<(u32, u64, [u8; 8])>,
+    /// The number, block and offset of each block's first record, and of the first after each checkpoint.
+    starts: Vec<(u64, u32, u64)>,
 }
 
 impl Logged {
@@ -39,7 +41,12 @@ impl Logged {
         let mut name = io::Cursor::new([0; 16]);
         write!(name, "{index}.blk")?;
         let file = String::from_utf8_lossy(&name.get_ref()[..name.position() as usize]);
+        let is_first = self.redo.is_at_checkpoint() || offset == 0;
         let number = self.redo.record(Write::Append { file: &file, offset, after, bytes })?;
+        if is_first {
+            self.starts.retain(|(number, ..)| !self.redo.is_trimmed(*number).0);
+            self.starts.push((number, index, offset));
+        }
         self.end = bytes.last_chunk().map(|last| (index, offset + bytes.len() as u64, *last));
         match self.blocks.last_mut() {
             Some((block, last)) if *block == index => *last = number,
@@ -53,9 +60,28 @@ impl Logged {
 }
 
 impl Disk {
+    /// After a failed sync, cuts off what the records will write again. The volume may not even let the rest be read.
+    pub(super) fn cut_unsynced(&self) {
+        let Some(Logged { redo, starts, .. }) = self.logged.as_ref().filter(|it| it.redo.is_kept())
+        else {
+            return;
+        };
+        let mode = OpenMode { write: true, ..OpenMode::default() };
+        for (_, index, offset) in
+            starts.iter().rev().filter(|(number, ..)| !redo.is_trimmed(*number).0)
+        {
+            // Otherwise the next start finds a torn end.
+            _ = self
+                .env
+                .fs()
+                .open(&self.block_path(*index), mode)
+                .and_then(|file| file.set_len(*offset));
+        }
+    }
+
     /// Durably drops the records of a block, or of all blocks. Call it before any change but an append.
     pub(super) fn drop_records(&mut self, of: Option<u32>) -> io::Result<()> {
-        let Some(Logged { redo, blocks, end }) = &mut self.logged else { return Ok(()) };
+        let Some(Logged { redo, blocks, end, .. }) = &mut self.logged else { return Ok(()) };
         *end = None;
         let is_meant = |(block, _): &&(u32, u64)| of.is_none_or(|index| index == *block);
         let Some(&(_, last)) = blocks.iter().rfind(is_meant) else { return Ok(()) };
@@ -91,6 +117,7 @@ impl FileStore {
             redo: log.folder(&self.disk.dir),
             blocks: Vec::new(),
             end: None,
+            starts: Vec::new(),
         };
         self.disk.logged = log.map(logged);
         Ok(())

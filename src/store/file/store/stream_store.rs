@@ -485,6 +485,7 @@ impl StreamStore for FileStore {
             }
             store.write_state()
         });
+        self.disk.cut_unsynced();
         self.folder.leave();
         self.closed = true;
         self.blocks.clear();
