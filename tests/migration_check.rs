@@ -54,18 +54,27 @@ fn it_names_the_users_streams_and_consumers_that_differ() {
 
     let (code, said) = check(&server, "-c server.conf");
     assert_eq!(code, 0, "{said}");
+    assert!(finding(&said, "A sync of this store takes").ends_with(" a second"));
     assert!(finding(&said, "permissions also hold").ends_with(": \"some\""));
     assert!(finding(&said, "in memory with one replica").ends_with(": $G > CACHE"));
     assert!(finding(&said, "larger than max_bytes").ends_with(": $G > TINY"));
     assert!(finding(&said, "\"ext.\"").ends_with(": $G > PLAIN > c"));
     assert!(!said.contains("another configuration"), "{said}");
     assert_eq!(requests(), before);
+    assert!(!check(&server, "-c server.conf --sync_interval 2m").1.contains("A sync"));
 
     let subject = "x".repeat(5000);
     client.api_ok("STREAM.CREATE.LONG", &json!({"name": "LONG", "subjects": [subject]}));
     let (code, said) = check(&server, "-c server.conf");
     assert_eq!(code, 1, "{said}");
     assert!(finding(&said, "$G > LONG").starts_with("stop:"));
+}
+
+#[test]
+fn a_log_for_each_group_is_refused_with_what_to_do() {
+    let server =
+        Server::stopped("n1", &JETSTREAM.replace("store_dir", "raft_log: per_group, store_dir"));
+    finding(&check(&server, "-c server.conf").1, "Remove the key");
 }
 
 #[test]

@@ -284,6 +284,31 @@ async fn get(env: &Env, path: &str) -> String {
 }
 
 #[test]
+fn monitoring_shows_a_stream_whose_write_is_stuck() {
+    with_freezer(async |env, freezer| {
+        let server = start(&env, 1, "", "http: 127.0.0.1:8222").await;
+        let mut publisher = Client::connect(&env, 1).await;
+        publisher.add_stream("S", "file", 1).await;
+        publisher.request("S", "").await;
+
+        freezer.set(true);
+        let reply = publisher.ask("S", "").await;
+        freezer.await_stuck().await;
+        let jsz = get(&env, "/jsz?streams=true").await;
+        assert!(jsz.contains("\"last_seq\": 1,"), "{jsz}");
+        assert!(
+            get(&env, "/metrics")
+                .await
+                .contains("nats_stream_messages{account=\"$G\",stream=\"S\"} 1")
+        );
+
+        freezer.set(false);
+        publisher.next(&reply).await;
+        server.shutdown().await;
+    });
+}
+
+#[test]
 fn probes_are_answered_while_checks_of_streams_are_stuck() {
     /// As many as may run at once.
     const CHECKS: usize = 16;

@@ -187,7 +187,14 @@ async fn a_cluster_adopts_the_streams_of_a_single_server_that_lost_its_power() {
     node.publish("S").await;
     let nodes = cluster([Arc::new(fs.crash(1)), Arc::new(CrashFs::default())]).await;
     nodes[0].pass(60_000).await;
-    assert_eq!(nodes[1].api("STREAM.INFO.S", &Value::Null).await["state"]["messages"], 1);
+    // The first clients may still get answers to requests that they have given up.
+    let client = connect(&nodes[1].env, &nodes[1].server).await;
+    client
+        .write_all(b"CONNECT {}\r\nSUB info 1\r\nPUB $JS.API.STREAM.INFO.S info 0\r\n\r\n")
+        .await
+        .unwrap();
+    let info = read_to(&client, "}\r\n").await;
+    assert!(info.contains("\"messages\":1,"), "{info}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -161,6 +161,17 @@ fn missing_servers_and_leaders_are_found() {
 }
 
 #[test]
+fn a_server_that_syncs_less_than_the_others_is_found() {
+    let Some(Scene { mut tab, mut servers, .. }) = Scene::of("sys") else { return };
+    servers[1].stop();
+    let config = servers[1].path("server.conf");
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(config, text.replace("store_dir", "sync_interval: '1s', store_dir")).unwrap();
+    servers[1].run();
+    tab.finds("unsynced", "Server n2 acknowledges before it syncs");
+}
+
+#[test]
 fn a_backlog_that_grows_is_found() {
     let Some((mut tab, _server, mut client)) = single("") else { return };
     add_stream(&mut client, "S", json!({"storage": "memory"}));

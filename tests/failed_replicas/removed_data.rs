@@ -154,15 +154,12 @@ fn a_replica_that_was_set_aside_goes_with_its_stream() {
         cluster.servers[away].0.die(Death::Kill);
         cluster.world.sleep(SETTLE).await;
         cluster.ask("$JS.API.STREAM.UPDATE.S", json!({"name": "S", "num_replicas": 1})).await;
-        // A stop takes a snapshot, by which the others then tell it.
-        for at in (0..3).filter(|at| *at != away) {
-            let (process, server) = cluster.servers[at].clone();
-            super::within(&process, async move { server.shutdown().await }).await;
-            process.die(Death::Kill);
-            cluster.servers[at] = super::start(process.host().start()).await;
-            cluster.world.sleep(SETTLE).await;
-        }
-        cluster.restart(away).await;
+        // The others then tell it by a snapshot.
+        cluster.world.sleep(5 * SETTLE).await;
+        cluster.servers[away] = super::start(cluster.servers[away].0.host().start()).await;
+        // This change brings it that snapshot before it opens the stream by its own log.
+        cluster.world.sleep(SETTLE / 100).await;
+        cluster.ask("$JS.API.STREAM.CREATE.T", json!({"name": "T"})).await;
         let disk = cluster.servers[away].0.host().disk();
         let has_it =
             || disk.files().iter().any(|(_, it)| memchr::memmem::find(it, b"secret").is_some());

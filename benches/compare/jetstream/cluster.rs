@@ -100,6 +100,14 @@ pub fn publish(run: &Run, publishers: Publishers) -> Result<Sample> {
     Ok(sample)
 }
 
+/// Like [`publish`], on a single server with a client for each stream.
+pub fn spread_alone(run: &Run, count: usize) -> Result<Sample> {
+    let streams: Vec<Stream> = (0..count).map(|n| Stream { replicas: 1, ..stream(n) }).collect();
+    let mut api = Api::connect(&run.server.target)?;
+    api.all(streams.iter().map(Stream::creation))?;
+    run.requests(&mut api, &streams, (count, 1000 / count), Ask::Publish(128))
+}
+
 /// The row counts published messages, and its times are from publishing to delivery.
 pub fn work(run: &Run, Work { retention, batch }: Work) -> Result<Sample> {
     let (stream, target) = (Stream { replicas: 3, retention, ..LOAD }, &run.server.target);

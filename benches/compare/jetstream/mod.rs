@@ -21,6 +21,8 @@ use consumer::Kind;
 /// One load on a fresh server.
 #[derive(Clone, Copy)]
 pub enum Load {
+    /// So many streams with one replica share 1,000 messages in flight.
+    Spread(usize),
     /// Publishes that await their acknowledgement.
     Publish { clients: usize, in_flight: usize, size: usize },
     /// Writes keys of a bucket, one after the other.
@@ -57,6 +59,7 @@ impl Load {
         let run = messages::Run { args, server, row };
         let sample = match *self {
             Load::Publish { clients, in_flight, size } => run.publish(clients, in_flight, size),
+            Load::Spread(streams) => cluster::spread_alone(&run, streams),
             Load::Put { in_flight } => run.put(in_flight),
             Load::Get { in_flight } => run.get(in_flight),
             Load::History { readers, kind, subjects } => run.history(readers, kind, subjects),
@@ -82,6 +85,9 @@ pub fn scenarios() -> Vec<Scenario> {
         (true, "publish-1000", "publish, 1,000 in flight, 128 B", publish(1, 1000, 128)),
         (true, "publish-1000-1k", "publish, 1,000 in flight, 1 KiB", publish(1, 1000, 1024)),
         (true, "publish-1", "publish, 1 in flight, 128 B", publish(1, 1, 128)),
+        (false, "publish-100-64k", "publish, 100 in flight, 64 KiB", publish(1, 100, 64 << 10)),
+        (false, "publish-64x1", "publish, 64 clients with 1 each, 128 B", publish(64, 1, 128)),
+        (false, "streams-100", "100 streams with 10 in flight each, 128 B", Load::Spread(100)),
         (false, "always-1000", "sync always, 1,000 in flight, 128 B", publish(1, 1000, 128)),
         (false, "always-64x1", "sync always, 64 clients with 1 each, 128 B", publish(64, 1, 128)),
         (false, "always-1", "sync always, 1 in flight, 128 B", publish(1, 1, 128)),

@@ -284,11 +284,16 @@ async fn messages_are_written_before_their_snapshot(cx: Cx) {
     let group = raft_group(&stream_led_by_first(&js, "S", json!({})).await);
     // Too small to be compressed. Megabytes of them make the servers compact their logs.
     let filler = "x".repeat(7000);
-    let publishing = async {
-        for batch in 0..500 {
+    let publish = async |batches: std::ops::Range<usize>| {
+        for batch in batches {
             let payloads = (1..=20).map(|at| format!("<{}>{filler}", 20 * batch + at));
             join_all(payloads.map(|payload| js.publish("S", &payload))).await;
         }
+    };
+    // A look at the logs takes much longer than a batch.
+    publish(0..65).await;
+    let publishing = async {
+        publish(65..500).await;
         std::future::pending::<()>().await;
     };
     let checks = join_all([0, 1, 2].map(async |at| {

@@ -97,6 +97,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use timers::{Task, TaskDeadlines};
 
+/// A stream's files are synced after this many bytes. A disk that has more to write at once holds up the sync of
+/// the log, for which publishers wait.
+const SYNC_STEP: u64 = 1 << 20;
 /// The most messages ingested per hold of the stream's lock.
 const HOLD: usize = 256;
 /// How many subjects the store looks up in one batch.
@@ -494,7 +497,9 @@ impl Stream {
                 if waits && (is_long || taken > 0 && !is_early) {
                     self.ctx.sync_soon(position);
                 }
-                wants_sync |= is_long;
+                let is_step =
+                    matches!(&*store, Store::File(store) if store.unsynced_bytes() >= SYNC_STEP);
+                wants_sync |= is_long || is_step && !is_early;
             }
             if is_file && is_changed {
                 let interval = match redo {

@@ -307,10 +307,15 @@ impl FileStore {
             unsynced.dir = Some((self.disk.env.clone(), self.disk.dir.clone()));
         }
         let unsynced = Arc::new(unsynced);
-        self.syncing = Arc::downgrade(&unsynced);
+        (self.syncing, self.disk.unsynced_bytes) = (Arc::downgrade(&unsynced), 0);
         let (last_seq, durable) = (self.totals.last_seq, self.durable.clone());
         let records = self.redo().map(|redo| (redo.clone(), redo.begin_checkpoint()));
         Ok(SyncBatch { unsynced, folder: self.folder.clone(), last_seq, durable, records })
+    }
+
+    /// The bytes that were written since the last sync began.
+    pub(crate) fn unsynced_bytes(&self) -> u64 {
+        self.disk.unsynced_bytes
     }
 
     /// Makes all stored messages durable; returns the last sequence.

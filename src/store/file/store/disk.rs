@@ -31,6 +31,8 @@ pub(super) struct Disk {
     pub logged: Option<Logged>,
     /// Whether a block was removed since this was last cleared.
     pub has_removed: bool,
+    /// The bytes that were written since the last sync began.
+    pub unsynced_bytes: u64,
     scratch: Vec<u8>,
 }
 
@@ -75,6 +77,7 @@ impl Disk {
             window: Window::default(),
             logged: None,
             has_removed: false,
+            unsynced_bytes: 0,
             scratch: Vec::new(),
         }
     }
@@ -204,6 +207,7 @@ impl Disk {
             bytes = &self.scratch;
         }
         file.file.write_at(bytes, at)?;
+        self.unsynced_bytes += bytes.len() as u64;
         self.logged.as_mut().map_or(Ok(()), |logged| logged.record(index, file, bytes, at))
     }
 }
