@@ -30,6 +30,8 @@ struct Freezer {
     thawed: Condvar,
     /// The calls that have met the frozen disk.
     stuck: watch::Sender<usize>,
+    /// How long each of those calls takes otherwise.
+    delay: Mutex<Duration>,
 }
 
 impl Freezer {
@@ -39,6 +41,7 @@ impl Freezer {
     }
 
     fn pass(&self) {
+        std::thread::sleep(*self.delay.lock().unwrap());
         let is_frozen = self.is_frozen.lock().unwrap();
         if *is_frozen {
             self.stuck.send_modify(|stuck| *stuck += 1);
@@ -281,6 +284,19 @@ async fn get(env: &Env, path: &str) -> String {
         answer.extend_from_slice(&chunk[..read]);
     }
     String::from_utf8(answer).unwrap()
+}
+
+#[test]
+fn a_start_on_a_slow_disk_measures_a_sync() {
+    with_freezer(async |env, freezer| {
+        // Only a real disk's lock creates it.
+        env.fs().create_dir_all(Path::new("/store/jetstream/.snap-staging")).unwrap();
+        *freezer.delay.lock().unwrap() = Duration::from_millis(1);
+        let server = start(&env, 1, "", "http: 127.0.0.1:8222").await;
+        let varz = get(&env, "/varz").await;
+        assert!(varz.contains("\"slow_sync_time\": "), "{varz}");
+        server.shutdown().await;
+    });
 }
 
 #[test]

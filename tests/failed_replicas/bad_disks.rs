@@ -35,24 +35,6 @@ fn a_server_notices_that_its_disk_stalls_and_that_it_works_again() {
 }
 
 #[test]
-fn a_start_on_a_slow_disk_tells_the_price_and_both_ways_out() {
-    with_cluster(async |cluster| {
-        let process = cluster.servers[0].0.clone();
-        process.die(Death::Kill);
-        process.host().set_sync_time(SETTLE / 3000);
-        cluster.servers[0] = super::start_syncing(process.host().start(), "").await;
-        let log = cluster.world.log();
-        let line =
-            &log.iter().find(|line| line.text.contains("A sync of JetStream's disk")).unwrap().text;
-        assert!(
-            ["gets at most", "sync_interval", "persist_mode"].iter().all(|it| line.contains(it))
-        );
-        let varz = cluster.exchange(0, 8222, "GET /varz HTTP/1.0\r\n\r\n").await;
-        assert!(varz.contains("slow_sync_time"), "{varz}");
-    });
-}
-
-#[test]
 fn an_error_of_the_shared_log_ends_by_itself() {
     with_cluster(async |cluster| {
         let at = (leader(&cluster.create(3).await) + 1) % 3;

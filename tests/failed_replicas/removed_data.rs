@@ -147,7 +147,17 @@ fn a_stream_that_was_replaced_under_earlier_clocks_leaves_a_server_that_was_down
 
 #[test]
 fn a_replica_that_was_set_aside_goes_with_its_stream() {
-    with_cluster(async |cluster| {
+    // A server that opens the stream by its own log removes it instead, and timing decides that.
+    assert!((0..12).any(set_a_replica_aside_and_delete_its_stream));
+}
+
+/// Returns whether the replica was set aside.
+fn set_a_replica_aside_and_delete_its_stream(changes: usize) -> bool {
+    let (tell, was_kept) = std::sync::mpsc::channel();
+    with_cluster(async move |cluster| {
+        for name in (0..changes).map(|n| format!("T{n}")) {
+            cluster.ask(&format!("$JS.API.STREAM.CREATE.{name}"), json!({"name": name})).await;
+        }
         let kept = leader(&cluster.create(3).await);
         let away = if kept == 2 { 1 } else { 2 };
         cluster.send("PUB S 6\r\nsecret\r\n").await;
@@ -156,16 +166,14 @@ fn a_replica_that_was_set_aside_goes_with_its_stream() {
         cluster.ask("$JS.API.STREAM.UPDATE.S", json!({"name": "S", "num_replicas": 1})).await;
         // The others then tell it by a snapshot.
         cluster.world.sleep(5 * SETTLE).await;
-        cluster.servers[away] = super::start(cluster.servers[away].0.host().start()).await;
-        // This change brings it that snapshot before it opens the stream by its own log.
-        cluster.world.sleep(SETTLE / 100).await;
-        cluster.ask("$JS.API.STREAM.CREATE.T", json!({"name": "T"})).await;
+        cluster.restart(away).await;
         let disk = cluster.servers[away].0.host().disk();
         let has_it =
             || disk.files().iter().any(|(_, it)| memchr::memmem::find(it, b"secret").is_some());
-        assert!(has_it());
+        tell.send(has_it()).unwrap();
         cluster.ask("$JS.API.STREAM.DELETE.S", json!({})).await;
         cluster.world.sleep(3 * SETTLE).await;
         assert!(!has_it());
     });
+    was_kept.recv().unwrap()
 }
