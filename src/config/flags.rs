@@ -536,11 +536,11 @@ fn set_text(flag: Flag, text: &str, options: &mut Options) {
 fn override_sync_interval(text: &str, options: &mut Options) -> Result<(), String> {
     options.jetstream.sync_always = text.eq_ignore_ascii_case("always");
     if !options.jetstream.sync_always {
-        let problem = |_| {
+        let problem = || {
             format!("-sync_interval takes \"always\" or a duration such as 2m, not {}", quote(text))
         };
-        options.jetstream.sync_interval =
-            GoDuration::parse_with_days(text).map_err(problem)?.to_std();
+        let duration = GoDuration::parse_with_days(text).ok().filter(|it| it.0 > 0);
+        options.jetstream.sync_interval = duration.ok_or_else(problem)?.to_std();
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ mod windows;
 
 use super::tests::{connect, read_to, start};
 use super::*;
-use crate::base::fs::{CrashFs, Fault, File, Fs, MemFs, Metadata, OpenMode, SCRATCH};
+use crate::base::fs::{CrashFs, Fault, File, Fs, MemFs, Metadata, OpenMode, SCRATCH, copy_tree};
 use crate::base::net::Stream;
 use crate::logging::Target;
 use serde_json::{Value, json};
@@ -164,6 +164,72 @@ async fn no_error_of_the_disk_is_final_or_takes_an_acknowledged_message() {
     }
 }
 
+/// A copy of the stream `S` with two messages, after a clean stop.
+async fn stopped_stream() -> CrashFs {
+    let fs = CrashFs::default();
+    let node = Node::single(fs.clone()).await;
+    assert!(node.stream("S", json!({"description": "old"})).await);
+    node.publish("S").await;
+    node.publish("S").await;
+    node.server.shutdown().await;
+    fs
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_cut_takes_nothing_of_a_store_that_came_unsynced() {
+    let (fs, store) = (CrashFs::default(), Path::new("/d/jetstream/$G"));
+    fs.create_dir_all(Path::new("/d/jetstream"))
+        .and_then(|()| fs.sync_tree(Path::new("/")))
+        .unwrap();
+    copy_tree(&stopped_stream().await, store, &fs, store).unwrap();
+    let node = Node::single(fs.clone()).await;
+    node.publish("S").await;
+    for disk in Vec::from_iter((0..8).map(|seed| fs.crash(seed))) {
+        let after = Node::single(disk).await;
+        assert_eq!(after.api("STREAM.INFO.S", &Value::Null).await["state"]["messages"], 3);
+        after.server.shutdown().await;
+    }
+    node.server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_is_not_repeated_on_a_stream_that_was_put_in_the_place_of_its_own() {
+    let (fs, old, folder) =
+        (CrashFs::default(), stopped_stream().await, Path::new(STREAMS).join("S"));
+    let node = Node::single(fs.clone()).await;
+    assert!(node.stream("S", json!({})).await && node.request("S", "other").await.is_some());
+    let killed = fs.kill();
+    killed
+        .remove_dir_all(&folder)
+        .and_then(|()| copy_tree(&old, &folder, &killed, &folder))
+        .unwrap();
+    let after = Node::single(killed).await;
+    for seq in [1, 2] {
+        assert_eq!(
+            after.api("STREAM.MSG.GET.S", &json!({"seq": seq})).await["message"]["data"],
+            "e30="
+        );
+    }
+    after.server.shutdown().await;
+    node.server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_around_an_update_outlast_a_power_cut() {
+    let fs = CrashFs::default();
+    let node = Node::single(fs.clone()).await;
+    assert!(node.stream("S", json!({})).await);
+    node.publish("S").await;
+    node.api("STREAM.UPDATE.S", &json!({"name": "S", "description": "new"})).await;
+    node.publish("S").await;
+    for disk in Vec::from_iter((0..8).map(|seed| fs.crash(seed))) {
+        let after = Node::single(disk).await;
+        assert_eq!(after.api("STREAM.INFO.S", &Value::Null).await["state"]["messages"], 2);
+        after.server.shutdown().await;
+    }
+    node.server.shutdown().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_log_is_not_repeated_on_files_that_upstream_has_used_since() {
     let fs = CrashFs::default();
@@ -175,6 +241,7 @@ async fn a_log_is_not_repeated_on_files_that_upstream_has_used_since() {
     killed.remove_dir_all(&Path::new(STREAMS).join("S/obs/C")).unwrap();
     let after = Node::single(killed).await;
     assert_eq!(after.info("S", "C").await["error"]["err_code"], 10014);
+    assert_eq!(after.env.fs().read_dir(Path::new("/d/jetstream/$SYS/set_aside")).unwrap().len(), 1);
     after.server.shutdown().await;
     node.server.shutdown().await;
 }

@@ -156,7 +156,13 @@ impl Server {
         if options.store_dir.is_empty() {
             store_dir::warn_of_default(env, log, &dir);
         }
+        let is_foreign = env.fs().metadata(&dir.join(SCRATCH)).is_err();
         let lock = store_dir::claim(env, log, &dir).await?;
+        let (own_env, store) = (env.clone(), dir.clone());
+        let sync = move || store_dir::sync_inherited(&own_env, store, is_foreign);
+        if let Some(Err(e)) = self.0.tasks.blocking(sync).await {
+            log.warn(format_args!("Storage directory {} was not synced: {e}", dir.display()));
+        }
         let is_account = |name: &str| ctx.accounts.get(name).is_some();
         for (from, to) in store_dir::relocate(env, &dir, is_account)? {
             log.info(format_args!("JetStream relocated account {from:?} to {to:?}"));

@@ -97,6 +97,22 @@ pub(super) async fn claim(env: &Env, log: &Logger, dir: &Path) -> Result<DirLock
     }
 }
 
+/// Syncs what is in the store, since all that follows builds on it. Upstream's server and a copy leave it unsynced.
+///
+/// A sync of each file takes long. So where the volume has no sync of its own, only a store that `is_foreign`
+/// gets that. Blocks.
+pub(super) fn sync_inherited(env: &Env, dir: PathBuf, is_foreign: bool) -> io::Result<()> {
+    let fs = env.fs();
+    if fs.read_dir(&dir)?.iter().all(|path| path.ends_with(crate::base::fs::SCRATCH)) {
+        return Ok(());
+    }
+    match fs.sync_volumes(std::slice::from_ref(&dir)) {
+        Err(e) if e.kind() == ErrorKind::Unsupported && is_foreign => fs.sync_tree(&dir),
+        Err(e) if e.kind() == ErrorKind::Unsupported => Ok(()),
+        synced => synced,
+    }
+}
+
 fn create(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
     let fs = env.fs();
     match fs.metadata(dir) {

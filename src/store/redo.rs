@@ -16,8 +16,12 @@
 //! 2  uvarint length, name                  bytes  the file has this content
 //! 3  uvarint length, name  offset u64  [8] bytes  the file has these bytes at the offset, after those eight
 //! ```
+//!
+//! The log of a stream's blocks has one value: the CRC-32C of that stream's `meta.inf`. If somebody has put another
+//! stream in its place, the writes are not repeated.
 
 use super::file::files::FileError;
+use super::file::layout::META;
 use super::wal::{LogId, Loss, Stored, Wal};
 use crate::base::Env;
 use crate::base::codec::{Cursor, put_bytes};
@@ -33,6 +37,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const PREFIX: &str = "/";
 /// A checkpoint is due after this many bytes: usually, and in a log that is crowded.
 const CHECKPOINT_BYTES: (u64, u64) = (8 << 20, 128 << 10);
+/// The slot of the value that tells a stream from another.
+const STREAM: u8 = 0;
 /// Beyond this many syncs, one of the file system is cheaper, although it waits for all files.
 pub(crate) const SYNCS_MAX: usize = 256;
 
@@ -212,13 +218,18 @@ impl RedoLog {
         Redo(Arc::new(Folder { log, name, state, position: 0.into(), bytes: 0.into() }))
     }
 
+    /// What tells the stream whose blocks are in `dir` from another, if its configuration is readable.
+    fn stream_of(&self, dir: &Path) -> Option<[u8; 4]> {
+        Some(crc32c::crc32c(&self.env.fs().read(&dir.with_file_name(META)).ok()?).to_le_bytes())
+    }
+
     /// Whether an earlier owner of the folder has left records.
     pub fn has_records(&self, dir: &Path) -> bool {
         self.wal.find(&self.name(dir)).is_some()
     }
 
     /// Repeats the writes to a folder and all in it, which have no owners now, and durably drops their records.
-    /// Returns the folders whose records are damaged. Blocks.
+    /// Returns the folders whose records are damaged, or are those of another stream. Blocks.
     ///
     /// # Errors
     /// On an I/O error. The records stay then.
@@ -242,6 +253,11 @@ impl RedoLog {
     fn repeat(&self, log: LogId, dir: &Path, unsynced: &mut Unsynced) -> Result<bool, FileError> {
         // Trimmed records may be back, and would undo later changes.
         if self.wal.loss(log)? == Some(Loss::Damage) {
+            return Ok(false);
+        }
+        if let Stored::Sound(recorded) = self.wal.value(log, STREAM)?
+            && self.stream_of(dir).is_some_and(|found| found[..] != recorded[..])
+        {
             return Ok(false);
         }
         for index in self.wal.extent(log).into_iter().flat_map(|it| it.first..=it.last) {
@@ -287,6 +303,8 @@ struct State {
     trimmed: u64,
     /// The log's position after that trim.
     trimmed_at: u64,
+    /// See [`Redo::bind_to_stream`].
+    stream: Option<[u8; 4]>,
     /// See [`Redo::keep`].
     is_kept: bool,
 }
@@ -299,6 +317,12 @@ fn to_io(error: FileError) -> io::Error {
 }
 
 impl Redo {
+    /// Has later records count only while the stream of the blocks in `dir` has its present `meta.inf`.
+    pub fn bind_to_stream(&self, dir: &Path) {
+        let stream = self.0.log.stream_of(dir);
+        self.0.state.lock().stream = stream;
+    }
+
     /// Records a write, and returns the record's number.
     ///
     /// # Errors
@@ -306,7 +330,9 @@ impl Redo {
     pub fn record(&self, write: Write<'_>) -> io::Result<u64> {
         let Folder { log, name, state, position, bytes } = &*self.0;
         let ((head, rest), mut state) = (write.encode(), state.lock());
-        let id = state.id.map_or_else(|| log.wal.create(name, &[]), Ok).map_err(to_io)?;
+        let stream = state.stream.as_ref().map(|stream| (STREAM, &stream[..]));
+        let id =
+            state.id.map_or_else(|| log.wal.create(name, stream.as_slice()), Ok).map_err(to_io)?;
         (state.id, state.last) = (Some(id), state.last + 1);
         log.wal.append_joined(id, state.last, [&head, rest]).map_err(to_io)?;
         position.store(log.wal.position(), Ordering::Release);

@@ -41,6 +41,7 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
         [place] if place.dir == dir => place.clone(),
         _ => return Err(format!("{}: not a stream's folder", dir.display())),
     };
+    super::export::warn_if_due(env, &dir);
     let ring = keys.ring(&place.account);
     let salvage = args.is_set("salvage");
     // Salvage passes no current time, so that expired messages are included.

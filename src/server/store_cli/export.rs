@@ -7,8 +7,9 @@ use crate::base::fs::{Sharing, reason};
 use crate::base::host::cache_id;
 use crate::raft::log::{Layout, LogError};
 use crate::store::file::files::FileError;
+use crate::store::file::layout::SHARED_LOG;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, String> {
@@ -36,10 +37,27 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
         }
     }
     let written = match exported {
+        Some(0) => writeln!(out, "The server's log is exported"),
         Some(groups) => writeln!(out, "Raft logs exported: {groups}"),
         None => writeln!(out, "Nothing to export: the store has upstream's layout"),
     };
     written.map(|()| SOUND).map_err(|e| unwritable(&e))
+}
+
+/// Says so if `dir` is in a store whose last server has left its log, which only a start or an export reads.
+pub(super) fn warn_if_due(env: &Env, dir: &Path) {
+    let (fs, inner) = (env.fs(), dir.join("jetstream"));
+    let is_store = |path: &&Path| path.ends_with("jetstream") && fs.metadata(path).is_ok();
+    let Some(store) = inner.ancestors().find(is_store) else { return };
+    let has_log = |account: &PathBuf| fs.metadata(&account.join(SHARED_LOG)).is_ok();
+    if fs.read_dir(store).is_ok_and(|accounts| accounts.iter().any(has_log))
+        && fs.lock_dir(store, Sharing::Shared).is_ok()
+    {
+        env.print_error(
+            "nats-server: the server has crashed, so these files may lack its last messages; \
+             run `nats-server store export` first\n",
+        );
+    }
 }
 
 fn refusal(error: LogError) -> String {

@@ -21,7 +21,7 @@ use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
 use crate::store::file::layout::{GROUPS, IDENTITY, SET_ASIDE, SHARED_LOG};
 use crate::store::file::replace::is_there;
-use crate::store::redo::RedoLog;
+use crate::store::redo::{RedoLog, is_folder_name};
 use crate::store::wal::{self, SEGMENT_LEN, Wal};
 use std::fmt;
 use std::io::ErrorKind;
@@ -162,12 +162,29 @@ impl Layout<'_> {
     fn replay(&self, wal: &Arc<Wal>) -> Result<(), FileError> {
         for dir in RedoLog::new(self.env, wal, self.store).replay(self.store)? {
             (self.warn)(format_args!(
-                "The last writes to {} are damaged in the shared log. Its messages may be delivered again, \
+                "The last writes to {} are damaged in the shared log, or were for another stream. Its messages may be delivered again, \
                  and after a power cut the last ones may be lost",
                 dir.display()
             ));
         }
         Ok(())
+    }
+
+    /// Drops writes to files that do not count, and keeps a copy: the store may only have lost its scratch folder.
+    fn set_writes_aside(&self, wal: &Arc<Wal>) -> Result<(), FileError> {
+        if !wal.names().iter().any(|name| is_folder_name(name)) {
+            return Ok(());
+        }
+        let (fs, kept) = (self.env.fs(), self.place_aside(SHARED_LOG)?);
+        copy_tree(fs, &self.dir.join(SHARED_LOG), fs, &kept)
+            .and_then(|()| fs.sync_tree(&kept))
+            .map_err(FileError::io(&kept))?;
+        (self.warn)(format_args!(
+            "The last writes of a server that has crashed are not repeated, and are kept in {}. That is right if \
+             upstream's server has run since. If this store is a copy, copy it again, with {STORE_SCRATCH}",
+            kept.display()
+        ));
+        RedoLog::new(self.env, wal, self.store).forget(self.store)
     }
 
     /// Removes a shared log beside the groups' folders, after the writes to files that it may have.
@@ -247,7 +264,7 @@ impl Layout<'_> {
         let wal = Arc::new(wal);
         match self.has_current_writes()? {
             true => self.replay(&wal)?,
-            false => RedoLog::new(self.env, &wal, self.store).forget(self.store)?,
+            false => self.set_writes_aside(&wal)?,
         }
         Ok(wal)
     }

@@ -120,6 +120,7 @@ impl FileStore {
             starts: Vec::new(),
         };
         self.disk.logged = log.map(logged);
+        self.redo().inspect(|redo| redo.bind_to_stream(&self.disk.dir));
         Ok(())
     }
 

@@ -374,13 +374,16 @@ impl FileStore {
     }
 
     /// Writes the configuration.
-    pub(super) fn write_meta(&self) -> Result<(), StoreError> {
+    pub(super) fn write_meta(&mut self) -> Result<(), StoreError> {
+        // The records name the file that is about to change.
+        self.disk.drop_records(None)?;
         let info = FileStreamInfo { created: self.created, config: self.config.clone() };
         let meta = self.sealed(info.encode());
         // The hash comes first, so that a crash between the two files does not look like damage.
         let (fs, next) = (self.disk.env.fs(), self.dir.join(layout::NEXT_META_SUM));
         self.replace(&next, KeyedHash::named(&self.config.name).hex(&meta).as_bytes())?;
         self.replace(&self.dir.join(layout::META), &meta)?;
+        self.redo().inspect(|redo| redo.bind_to_stream(&self.disk.dir));
         fs.rename(&next, &self.dir.join(layout::META_SUM))?;
         Ok(fs.sync_dir(&self.dir)?)
     }
