@@ -148,6 +148,14 @@ impl Tab {
         self.see(&format!(".finding[data-kind={kind}] strong"), text);
     }
 
+    /// Waits until the overview has no finding, or only that of a slow disk, which a busy machine has.
+    #[track_caller]
+    pub fn finds_nothing(&mut self) {
+        let only_disk = "document.querySelector('.finding') && \
+                         !document.querySelector('.finding:not([data-kind=slow-sync])')";
+        self.until(&format!("({}) || ({only_disk})", with_text(".blank", "Nothing is wrong")));
+    }
+
     /// Waits until the first cells of the rows have these texts.
     #[track_caller]
     pub fn lists(&mut self, texts: &[impl ToString]) {

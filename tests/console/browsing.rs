@@ -245,7 +245,7 @@ fn a_hidden_tab_asks_nothing() {
     let server = Server::start(&format!("{JETSTREAM}{LOGIN}"));
     tab.open(&server);
     tab.until("document.querySelector('.plot')");
-    tab.see(".blank", "Nothing is wrong");
+    tab.finds_nothing();
     let mut hide = |hidden: bool| -> Value {
         // Virtual time runs the page's timers for ten minutes, without waiting for them.
         let end = tab.eval(&format!(

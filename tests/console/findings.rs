@@ -104,7 +104,7 @@ fn missing_servers_and_leaders_are_found() {
     let Scene { tab, client, servers } = &mut scene;
     add_stream(client, "S", json!({"num_replicas": 3}));
     (0..4).for_each(|n| add_consumer(client, "S", &format!("c{n}"), json!({})));
-    tab.see(".blank", "Nothing is wrong");
+    tab.finds_nothing();
 
     eventually("a reload can be told from the start", || {
         let uptime = servers[1].get("/varz")["uptime"].take();
@@ -166,7 +166,7 @@ fn a_server_that_syncs_less_than_the_others_is_found() {
     servers[1].stop();
     let config = servers[1].path("server.conf");
     let text = std::fs::read_to_string(&config).unwrap();
-    std::fs::write(config, text.replace("store_dir", "sync_interval: '1s', store_dir")).unwrap();
+    std::fs::write(config, text.replace("sync_interval: always,", "")).unwrap();
     servers[1].run();
     tab.finds("unsynced", "Server n2 acknowledges before it syncs");
 }

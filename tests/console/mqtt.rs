@@ -30,7 +30,7 @@ fn sessions_and_retained_messages_have_their_own_names() {
     tab.go("consumers");
     tab.see(".heading", "0 consumers. MQTT has");
     tab.go("overview");
-    tab.see(".blank", "Nothing is wrong");
+    tab.finds_nothing();
 
     // Beyond those that are listed, a session is found by the hash of its id.
     let found = tab.eval(

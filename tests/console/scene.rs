@@ -22,6 +22,8 @@ impl Scene {
     /// With `config` on all servers, and `own` on n1 alone.
     pub fn with(config: &str, own: &str, user: &str) -> Option<Self> {
         let (oracle, mut tab) = (oracle::binary()?, Tab::start()?);
+        // Otherwise the console finds that upstream's server syncs less than the others.
+        let config = config.replace("store_dir", "sync_interval: always, store_dir");
         let config = format!("{config}\nauthorization {{ timeout: 60 }}");
         let servers = cluster_of(3, &config, |server, at, config| match at {
             0 => server.configure(&format!("{config}\n{LOGIN}{own}")),

@@ -4,7 +4,6 @@ use nats_testkit::{JETSTREAM, Server, cluster, eventually, server_binary};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
-use std::io::Write;
 use std::path::PathBuf;
 
 fn kill(server: &mut Server) {
@@ -19,15 +18,16 @@ fn log_folder(server: &Server, prefix: &str) -> PathBuf {
     logs.find(|log| log.file_name().to_string_lossy().starts_with(prefix)).unwrap().path()
 }
 
-/// Gives a killed server's logs their folders, and leaves the beginning of a record at the end of one.
-fn tear(server: &Server, prefix: &str) {
+/// Gives a killed server's logs their folders, and damages the last entry of one.
+fn damage(server: &Server, prefix: &str) {
     let mut export = std::process::Command::new(server_binary());
     assert!(
         export.args(["store", "export"]).arg(server.store()).output().unwrap().status.success()
     );
     let block = log_folder(server, prefix).join("msgs/1.blk");
-    let start = fs::read(&block).unwrap()[..30].to_vec();
-    fs::OpenOptions::new().append(true).open(block).unwrap().write_all(&start).unwrap();
+    let mut bytes = fs::read(&block).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(block, bytes).unwrap();
 }
 
 fn await_last_seq(server: &Server, seq: u64) {
@@ -57,11 +57,10 @@ fn five_messages() -> Vec<Server> {
 fn a_replica_is_unhealthy_while_its_vote_does_not_count() {
     let mut servers = five_messages();
     servers.iter_mut().for_each(kill);
-    tear(&servers[0], "S-R3F");
+    damage(&servers[0], "S-R3F");
     servers[..2].iter_mut().for_each(Server::run);
-    await_last_seq(&servers[0], 5);
     await_health(&servers[0], "?js-meta-only=true");
-    // The two are a majority, but the torn log's vote elects nobody.
+    // The two are a majority, but the damaged log's vote elects nobody.
     eventually("the other replica says for whom it waits", || {
         let error = servers[1].get("/healthz")["error"].to_string();
         // It names n3, or only its id if it was killed before it had saved that name.
@@ -70,6 +69,7 @@ fn a_replica_is_unhealthy_while_its_vote_does_not_count() {
     assert_ne!(servers[0].get("/healthz")["status"], "ok");
     servers[2].run();
     servers.iter().for_each(|server| await_health(server, ""));
+    servers.iter().for_each(|server| await_last_seq(server, 5));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_folder_that_has_lost_its_identity_does_not_pass_for_its_successor() {
     let follower = ["n1", "n2", "n3"].iter().position(|name| leaders.iter().all(|it| *it != name));
     servers.swap(2, follower.unwrap());
     kill(&mut servers[2]);
-    tear(&servers[2], "_meta_");
+    damage(&servers[2], "_meta_");
     fs::remove_file(servers[2].store().join("jetstream/$G/streams/S/identity.idx")).unwrap();
     let mut client = servers[0].client("");
     client.api_ok("STREAM.DELETE.S", &Value::Null);
