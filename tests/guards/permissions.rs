@@ -87,9 +87,10 @@ fn the_server_publishes_to_no_forbidden_reply_subject_of_a_leaf_node() {
         "LS+ inbox\r\nLMSG ok.s secret.ack 0\r\n\r\nLMSG ok.s inbox 0\r\n\r\n\
          LMSG $JS.API.STREAM.NAMES secret.names 0\r\n\r\n",
     );
-    // This answer waits for the same sync as the acks, and behind them.
-    hub.owner.api_ok("STREAM.NAMES", &json!(null));
-    got.extend(leaf.exchange(""));
+    eventually("the ack has waited for its sync", || {
+        got.extend(leaf.exchange(""));
+        got.first().map(drop)
+    });
     assert!(matches!(&got[..], [ack] if ack.starts_with("LMSG inbox")), "{got:?}");
     assert_eq!(hub.stored(), json!({"ok.s": 2}));
 }
