@@ -83,6 +83,31 @@ fn a_killed_leader_is_replaced_without_a_timeout() {
     with_uneven_cluster(async |cluster| cluster.fails_over_within(300).await);
 }
 
+/// A route's reader leaves the entries to a task, which may run after the route has closed.
+#[test]
+fn the_last_entries_of_a_killed_leader_do_not_pass_for_signs_of_life() {
+    let network = Delay { usual: 5 * MILLI, ..Delay::default() };
+    let task = Delay { usual: MILLI / 10, rare: 120 * MILLI, rare_one_in: 15 };
+    with_cluster_in(Settings { network, task, ..Settings::default() }, async |cluster| {
+        cluster.create(3).await;
+        // With a group in memory, no reader uses the disk itself.
+        let config = json!({"name": "M", "num_replicas": 3, "storage": "memory"});
+        cluster.ask("$JS.API.STREAM.CREATE.M", config).await;
+        for round in 0..12 {
+            let at = leader(&cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await);
+            let socket = cluster.client.env().net().connect(&format!("n{at}"), 4222).await.unwrap();
+            for _ in 0..30 {
+                socket.write_all(b"PUB S 0\r\n\r\n").await.unwrap();
+                cluster.world.sleep(2 * MILLI).await;
+            }
+            cluster.servers[at].0.die(Death::Kill);
+            cluster.world.sleep(1500 * MILLI).await;
+            assert!(cluster.acknowledges((at + 1) % 3).await, "round {round}");
+            cluster.restart(at).await;
+        }
+    });
+}
+
 #[test]
 fn distant_followers_do_not_split_the_vote() {
     let network = Delay { usual: 100 * MILLI, rare: 100 * MILLI, rare_one_in: 2 };

@@ -229,7 +229,16 @@ impl Group {
         match input {
             // As if the network had lost it: the member asks again, and catches up once there is room.
             Input::Live(entry, _) | Input::CatchUp(entry, ..) if self.lacks_room_for(&entry) => {}
-            Input::Live(entry, reply) => core.append_entry(now, Source::Live, entry, reply),
+            Input::Live(entry, reply) => {
+                let doubted = core.leader().filter(|_| core.is_pre_voting()).zip(Some(core.term()));
+                core.append_entry(now, Source::Live, entry, reply);
+                // The last entries of a closed route may have waited for a task. They are no sign of life.
+                if let Some((leader, _)) = doubted.filter(|(_, term)| *term == core.term())
+                    && self.node.upgrade().is_some_and(|it| it.lacks_route(&it.peers(), leader))
+                {
+                    core.disconnected(now, leader);
+                }
+            }
             Input::CatchUp(entry, reply, sub) => match &state.inbox {
                 // The catch-up may have been replaced while this message waited.
                 Some((inbox, current)) if current.subject() == sub.subject() => {
