@@ -5,7 +5,7 @@ use super::disk::DiskWatch;
 use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, MovableFiles, PipesKept, Space};
 use super::limits::OPEN_FILES_SHARE;
 use super::lock::{Mutex, Rank};
-use super::net::Net;
+use super::net::{Net, Polling};
 use super::sampler::Sampler;
 use super::secret::Secret;
 use super::signals::{self, SignalMask};
@@ -38,6 +38,7 @@ struct Inner {
     /// The file system without any gate.
     fs: Arc<dyn Fs>,
     cache: Cache,
+    polling: Arc<Polling>,
     sampler: OnceLock<Sampler>,
     signal_mask: OnceLock<SignalMask>,
     command_line: OnceLock<Vec<Secret>>,
@@ -63,6 +64,7 @@ impl Env {
             net: Net::os(),
             fs: fs.clone(),
             cache: Cache::default(),
+            polling: Arc::default(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
@@ -99,6 +101,7 @@ impl Env {
             net,
             fs: fs.clone(),
             cache: Cache::default(),
+            polling: Arc::default(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
@@ -117,6 +120,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, self.rng()),
             simulated: Some(BTreeMap::new()),
             cache: Cache::default(),
+            polling: Arc::default(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
@@ -212,6 +216,11 @@ impl Env {
     /// The network.
     pub fn net(&self) -> &Net {
         &self.inner.net
+    }
+
+    /// The polling of the runtime that [`super::tasks::runtime`] has made for this machine.
+    pub(crate) fn polling(&self) -> &Arc<Polling> {
+        &self.inner.polling
     }
 
     /// Lets the command line program block signals while it installs their handlers.

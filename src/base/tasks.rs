@@ -36,7 +36,9 @@ thread_local! {
 /// events, and the kernel schedules it as soon as a quiet connection sends something. With one
 /// worker per core, such a connection waited a millisecond or more.
 pub fn runtime(env: &Env) -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    env.polling().clone().install(&mut runtime);
+    runtime
         .worker_threads(2 * cores(env) + 4)
         .enable_all()
         .thread_name("net")

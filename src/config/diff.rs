@@ -141,6 +141,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
             let text = format!("fast producers will {}be stalled", if *new { "not " } else { "" });
             Ok(noted(old != new, &text))
         },
+        busy_poll: changed("busy_poll"),
         cluster: cluster,
         gateway: gateway,
         leafnode: leafnode::compare,

@@ -174,6 +174,8 @@ pub struct Options {
     pub max_pending: i64,
     /// Do not slow down publishers for slow subscribers.
     pub no_fast_producer_stall: bool,
+    /// A network thread looks for the next message for a moment, before it sleeps.
+    pub busy_poll: bool,
     /// Routes.
     pub cluster: ClusterOptions,
     /// Gateways.
@@ -331,6 +333,7 @@ impl Options {
             max_payload: 0,
             max_pending: 0,
             no_fast_producer_stall: false,
+            busy_poll: true,
             cluster: ClusterOptions::default(),
             gateway: GatewayOptions::default(),
             leafnode: LeafNodeOptions::default(),

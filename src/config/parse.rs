@@ -223,6 +223,7 @@ fn limits(
             options.write_deadline = cx.positive_duration("write_deadline", item);
         }
         Limits::WriteTimeout => options.write_timeout = cx.write_timeout(item),
+        Limits::BusyPoll => options.busy_poll = item.boolean()?,
         Limits::NoFastProducerStall => options.no_fast_producer_stall = item.boolean()?,
         Limits::DisableSublistCache => options.no_sublist_cache = item.boolean()?,
         Limits::LameDuckDuration => {

@@ -343,6 +343,7 @@ impl Server {
     /// Applies the options that need no listener. A reload does this, too.
     pub(super) fn apply(&self, options: &Options, accounts: CompiledAccounts) {
         let ctx = &self.0.ctx;
+        ctx.hub.env.polling().set(options.busy_poll);
         ctx.hub.no_stall.store(options.no_fast_producer_stall, Ordering::Relaxed);
         ctx.hub.no_match_cache.store(options.no_sublist_cache, Ordering::Relaxed);
         ctx.hub.set_max_control_line(usize::try_from(options.max_control_line).unwrap_or(0));

@@ -26,7 +26,7 @@ use {windows as family, windows as system};
 
 pub(crate) use family::{EventLog, open_files_limit};
 pub(super) use family::{
-    create_dir_all, device, free_inodes, hostname, is_regular, is_sparse, open,
+    create_dir_all, device, free_inodes, has_input, hostname, is_regular, is_sparse, open,
     raise_open_files_limit, read_at, stderr_is_file, stderr_is_terminal, sync_dir, wording,
     write_all_at, write_vectored_at,
 };

@@ -1,11 +1,19 @@
 //! What Linux, macOS and FreeBSD have in common.
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use smallvec::SmallVec;
 use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+
+/// Whether a read from any of these sockets would return at once.
+pub fn has_input<'a>(sockets: impl Iterator<Item = &'a tokio::net::TcpStream>) -> bool {
+    let mut asked: SmallVec<[_; 4]> = sockets.map(|it| PollFd::new(it, PollFlags::IN)).collect();
+    poll(&mut asked, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+}
 
 /// The machine's name.
 pub fn hostname() -> String {

@@ -7,12 +7,14 @@
 mod mem;
 mod names;
 mod outlet;
+mod polling;
 mod shutdown;
 mod tcp;
 
 pub use mem::MemNet;
 pub(crate) use names::first_to_answer;
 pub use outlet::{Collector, Outlet};
+pub use polling::Polling;
 
 use super::Clock;
 use super::sim::{Process, SimListener, SimStream};

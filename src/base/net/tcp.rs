@@ -1,9 +1,10 @@
 //! TCP connections and listeners, based on tokio.
 
 use super::shutdown::Shutdown;
-use super::{names, no_such_host};
+use super::{names, no_such_host, polling};
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ const KEEP_ALIVE_PROBES: u32 = 9;
 
 /// A TCP connection without Nagle's delay.
 #[derive(Debug)]
-pub struct TcpStream(tokio::net::TcpStream, Shutdown);
+pub struct TcpStream(Arc<tokio::net::TcpStream>, Shutdown);
 
 /// A TCP listener.
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl TcpListener {
         };
         let _ = stream.set_nodelay(true);
         // A client that connected with IPv4 gets its IPv4 address, whichever socket accepted it.
-        let stream = TcpStream(stream, Shutdown::new());
+        let stream = TcpStream(stream.into(), Shutdown::new());
         Ok((stream, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
 
@@ -115,7 +116,7 @@ impl TcpStream {
     pub(super) async fn connect(to: SocketAddr) -> io::Result<Self> {
         let stream = tokio::net::TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
-        Ok(Self(stream, Shutdown::new()))
+        Ok(Self(stream.into(), Shutdown::new()))
     }
 
     #[inline]
@@ -131,7 +132,10 @@ impl TcpStream {
             ready!(self.0.poll_read_ready(cx))?;
             match self.0.try_read(buf) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-                other => return Poll::Ready(other),
+                other => {
+                    polling::note_read(&self.0);
+                    return Poll::Ready(other);
+                }
             }
         }
     }
@@ -168,7 +172,7 @@ impl TcpStream {
             socket2::TcpKeepalive::new().with_time(KEEP_ALIVE_STEP).with_interval(KEEP_ALIVE_STEP);
         // Windows sends ten probes, and not every release can be told otherwise.
         let wanted = if cfg!(windows) { wanted } else { wanted.with_retries(KEEP_ALIVE_PROBES) };
-        socket2::SockRef::from(&self.0).set_tcp_keepalive(&wanted)
+        socket2::SockRef::from(&*self.0).set_tcp_keepalive(&wanted)
     }
 
     pub(super) fn peer_addr(&self) -> Option<SocketAddr> {
@@ -178,7 +182,7 @@ impl TcpStream {
 
     pub(super) fn shutdown(&self) {
         // Ignore errors: a connection that is already gone needs no shutdown.
-        let _ = socket2::SockRef::from(&self.0).shutdown(std::net::Shutdown::Both);
+        let _ = socket2::SockRef::from(&*self.0).shutdown(std::net::Shutdown::Both);
         self.1.tell();
     }
 }

@@ -61,6 +61,8 @@ keys! {
         WriteTimeout("write_timeout"): String, default "`close`", reloads No;
         /// never slow a publisher down for a slow subscriber
         NoFastProducerStall("no_fast_producer_stall"): Bool, default "`false`", reloads Yes;
+        /// look for a client's next message for 50 µs before [a thread sleeps](performance.md#polling)
+        BusyPoll("busy_poll"): Bool, default "`true`", reloads Yes, OnlyHere;
         /// do not cache which subscriptions match a subject
         DisableSublistCache("disable_sublist_cache", "no_sublist_cache"):
             Bool, default "`false`", reloads No;

@@ -68,6 +68,11 @@ pub fn threads(env: &Env) -> Result<Vec<Thread>, String> {
     Err(format!("Threads are listed only on Linux; run `(Get-Process -Id {}).Threads`", env.pid()))
 }
 
+/// Workers do not poll on Windows, whose sockets report through a completion port.
+pub fn has_input<'a>(_: impl Iterator<Item = &'a tokio::net::TcpStream>) -> bool {
+    false
+}
+
 /// The machine's name.
 pub fn hostname() -> String {
     let name = get_computer_name(ComputerNameKind::PhysicalDnsHostname);
