@@ -114,7 +114,7 @@ impl Client {
         let stream = env.net().connect("127.0.0.1", 4000 + server).await.unwrap();
         let inbox = format!("inbox.{}", env.rng().next_u64());
         let mut client = Self { stream, input: Decoder::default(), inbox, requests: 0 };
-        client.send("CONNECT {\"verbose\":false}").await;
+        client.send("CONNECT {\"verbose\":false,\"headers\":true}").await;
         client.send(&format!("SUB {}.* inbox", client.inbox)).await;
         client.flush().await;
         client
@@ -256,8 +256,9 @@ fn many_publishers_hold_up_nobody_else_on_a_single_server() {
         watcher.flush().await;
         let mut newcomer = Client::connect(&env, 1).await;
         newcomer.request("MEMORY", "").await;
-        // The last publisher has met a disk that was known to be slow, so its connection goes on.
-        publishers[PUBLISHERS - 1].0.flush().await;
+        for (publisher, _) in &mut publishers {
+            publisher.flush().await;
+        }
         assert!(*freezer.stuck.borrow() < PUBLISHERS / 2, "each stuck call holds a thread");
 
         freezer.set(false);
@@ -269,6 +270,37 @@ fn many_publishers_hold_up_nobody_else_on_a_single_server() {
         }
         server.shutdown().await;
     });
+}
+
+/// The publisher is the first to meet the stall, with a message that needs more than an append.
+#[test]
+fn a_publisher_goes_on_whatever_its_message_needs_of_the_disk() {
+    let (rollup, filling) = ("NATS/1.0\r\nNats-Rollup: all\r\n\r\n", "x".repeat(20_000));
+    let cases =
+        [("", "none", ""), ("", "s2", ""), ("key: secret", "none", ""), ("", "none", rollup)];
+    for (key, compression, headers) in cases {
+        let filling = filling.clone();
+        with_freezer(async move |env, freezer| {
+            let server = start(&env, 1, key, "").await;
+            let mut publisher = Client::connect(&env, 1).await;
+            // Each message fills a block.
+            let config = json!({"name": "S", "max_bytes": 100_000, "compression": compression,
+                "allow_rollup_hdrs": true});
+            publisher.request("$JS.API.STREAM.CREATE.S", &config.to_string()).await;
+            publisher.request("S", &filling).await;
+
+            freezer.set(true);
+            let (reply, len) = (format!("{}.stalled", publisher.inbox), headers.len());
+            let sizes = format!("{len} {}", len + filling.len());
+            publisher.send(&format!("HPUB S {reply} {sizes}\r\n{headers}{filling}")).await;
+            freezer.await_stuck().await;
+            publisher.flush().await;
+
+            freezer.set(false);
+            assert!(publisher.next(&reply).await.ends_with(b"\"seq\":2}"));
+            server.shutdown().await;
+        });
+    }
 }
 
 /// Sends a request to the monitoring port.
@@ -305,18 +337,19 @@ fn monitoring_shows_a_stream_whose_write_is_stuck() {
         let server = start(&env, 1, "", "http: 127.0.0.1:8222").await;
         let mut publisher = Client::connect(&env, 1).await;
         publisher.add_stream("S", "file", 1).await;
+        let consumer = json!({"stream_name": "S", "config": {"durable_name": "C"}});
+        publisher.request("$JS.API.CONSUMER.CREATE.S.C", &consumer.to_string()).await;
         publisher.request("S", "").await;
 
         freezer.set(true);
         let reply = publisher.ask("S", "").await;
+        publisher.flush().await;
         freezer.await_stuck().await;
-        let jsz = get(&env, "/jsz?streams=true").await;
-        assert!(jsz.contains("\"last_seq\": 1,"), "{jsz}");
-        assert!(
-            get(&env, "/metrics")
-                .await
-                .contains("nats_stream_messages{account=\"$G\",stream=\"S\"} 1")
-        );
+        let jsz = get(&env, "/jsz?consumers=true").await;
+        assert!(jsz.contains("\"last_seq\": 2,") && jsz.contains("\"name\": \"C\""), "{jsz}");
+        let metrics = get(&env, "/metrics?consumers=true").await;
+        assert!(metrics.contains("nats_stream_messages{account=\"$G\",stream=\"S\"} 2"));
+        assert!(metrics.contains("consumer=\"C\""), "{metrics}");
 
         freezer.set(false);
         publisher.next(&reply).await;

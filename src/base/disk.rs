@@ -1,9 +1,9 @@
 //! Notices when the disk holds threads up, and keeps the network going without them.
 //!
-//! Network threads use the disk themselves, since a hand-over would cost more than most writes. They
-//! do so in steps ([`DiskWatch::step`]). Nobody knows beforehand which call will stall, so a thread
-//! watches the steps. While one is overdue the disk [is slow](DiskWatch::is_slow), and callers leave
-//! their work to a few blocking threads ([`DiskTurns`]).
+//! Network threads read files themselves, since a hand-over would cost more than most reads, and take locks
+//! that others hold over a write. They do so in steps ([`DiskWatch::step`]). Nobody knows beforehand which call
+//! will stall, so a thread watches the steps, and the writes of all threads. While one is overdue the disk
+//! [is slow](DiskWatch::is_slow), and callers leave their work to a few blocking threads ([`DiskTurns`]).
 //!
 //! A simulated world has no such thread: its executor tells the watch what the disk does.
 
@@ -88,6 +88,8 @@ struct State {
     /// Those of each thread, and their count at the last look.
     threads: Vec<(Arc<Steps>, u64)>,
     watcher: Option<Thread>,
+    /// Whether writes have waited since the look before the last, and none has ended.
+    is_write_overdue: bool,
 }
 
 /// The steps of one thread. There are several for each message, so a step takes no lock, and writes
@@ -128,7 +130,7 @@ impl Drop for Shared {
 }
 
 impl DiskWatch {
-    /// Whether a step is overdue, or too many workers are in a file call. A new one may then take as long.
+    /// Whether a step or write is overdue, or too many workers are in a file call. A new one may then take as long.
     #[inline]
     pub(crate) fn is_slow(&self) -> bool {
         self.0.is_slow.load(Relaxed)
@@ -235,7 +237,8 @@ impl Shared {
             let count = steps.count.load(SeqCst);
             is_under_way(count) && steps.overdue.load(SeqCst) == count
         };
-        let is_slow = state.threads.iter().any(is_overdue)
+        let is_slow = state.is_write_overdue
+            || state.threads.iter().any(is_overdue)
             || self.pinned.load(Relaxed) >= self.pinned_max().max(1);
         // All connections read it, so it is not written for nothing.
         if is_slow != self.is_slow.load(Relaxed) {
@@ -315,6 +318,7 @@ fn watch(shared: &Weak<Shared>, runtime: &Handle) {
         waited = if is_writing && ended == last_ended { waited + 1 } else { 0 };
         last_ended = ended;
         shared.is_stalled.store(waited >= TICKS_UNTIL_STALLED, Relaxed);
+        shared.state.lock().is_write_overdue = waited >= 2;
         if !shared.look(runtime, is_writing) {
             drop(shared);
             thread::park();

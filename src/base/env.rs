@@ -2,7 +2,7 @@
 
 use super::cache::Cache;
 use super::disk::DiskWatch;
-use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, MovableFiles, PipesKept, Space};
+use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, MovableFiles, PipesKept, Space, WriteBehind};
 use super::limits::OPEN_FILES_SHARE;
 use super::lock::{Mutex, Rank};
 use super::net::{Net, Polling};
@@ -139,6 +139,12 @@ impl Env {
     pub fn with_space(&self) -> Self {
         let space = Space::new(self.fs.clone());
         Self { fs: Arc::new(space.clone()), pool: None, space, ..self.clone() }
+    }
+
+    /// The same environment, with a [`WriteBehind`] of its own that all file operations pass.
+    pub(crate) fn with_write_behind(&self) -> (Self, WriteBehind) {
+        let behind = WriteBehind::new(self.fs.clone());
+        (Self { fs: Arc::new(behind.clone()), ..self.clone() }, behind)
     }
 
     /// The room on the store's volume. It has no end, unless this comes from [`Env::with_space`].

@@ -75,6 +75,8 @@ pub enum Rank {
     LogFile,
     /// Log lines that wait to be written.
     Logger,
+    /// Held while the queued writes to a stream's files are made.
+    WriteBehind,
     /// Held while the disk's reserve changes its size.
     Reserve,
     /// The files of an in-memory file system, which may include the log file.

@@ -312,6 +312,10 @@ pub trait StreamStore: Send {
     fn use_log(&mut self, _log: Option<&Arc<RedoLog>>) -> Result<(), StoreError> {
         Ok(())
     }
+    /// Whether storing a message of `len` bytes, which replaces no others, may wait for the disk.
+    fn waits_for_disk(&self, _len: usize) -> bool {
+        false
+    }
     /// Takes the place of a flush if some, but fewer than `max` bytes are buffered, and returns
     /// whether it did. The caller has another copy, so they stay readable if their write fails.
     fn defer_flush(&mut self, _max: u64) -> bool {

@@ -110,10 +110,12 @@ fn a_message_that_meets_a_failed_disk_is_not_acknowledged() {
         let device = cluster.device(3, 0).await;
         assert_eq!(cluster.answers(&device, RETAIN).await, PUBACK);
         cluster.world.sleep(SETTLE).await;
+        // The log repeats a write that fails once.
         host.disk().fail_at(1, Fault::Io);
-        assert_eq!(cluster.answers(&device, RETAIN).await, b"");
+        assert_eq!(cluster.answers(&device, RETAIN).await, PUBACK);
         cluster.world.sleep(SETTLE).await;
-        assert_eq!(cluster.answers(&cluster.device(3, 0).await, RETAIN).await, PUBACK);
+        host.disk().fail_at(1, Fault::Freeze);
+        assert_eq!(cluster.answers(&device, RETAIN).await, b"");
     });
 }
 

@@ -1,6 +1,6 @@
 //! What a kill or a power cut on all servers leaves of acknowledged messages.
 
-use super::{Cluster, MILLI, SETTLE, leader, start_syncing, with_cluster};
+use super::{Cluster, MILLI, SETTLE, leader, start, start_syncing, with_cluster};
 use nats_server::base::fs::{Fault, Fs};
 use nats_server::base::sim::Death;
 use nats_testkit::nats;
@@ -50,8 +50,8 @@ fn with_sync_always_no_consumer_gets_a_message_before_it_is_durable() {
             cluster.ask("$JS.API.CONSUMER.CREATE.S.C", request).await;
             assert_eq!(cluster.publish().await, Some(1));
             if fails {
-                // The block is written, and the log is not.
-                cluster.servers[at].0.host().disk().fail_at(2, Fault::Freeze);
+                // The message is in its stream, and the log is not written.
+                cluster.servers[at].0.host().disk().fail_at(1, Fault::Freeze);
             }
             let text = "CONNECT {}\r\nSUB r 1\r\nPUB S r 3\r\nnew\r\n\
                         PUB $JS.API.CONSUMER.MSG.NEXT.S.C r 1\r\n2\r\n";
@@ -82,6 +82,55 @@ fn by_default_a_power_cut_on_all_servers_takes_no_message() {
             restart(cluster, Death::PowerCut).await;
             let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
             assert_eq!(info["state"]["messages"], 20, "{info}");
+        });
+    }
+}
+
+/// The duration lets only the publisher's acknowledgement come before the sync.
+#[test]
+fn with_a_duration_a_power_cut_on_all_servers_takes_nothing_that_was_read_or_confirmed() {
+    const GET: &str = "$JS.API.DIRECT.GET.S.S";
+    const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.S.C";
+    const ACKED: &str = "confirm the ack";
+    for last_step in [GET, NEXT, ACKED] {
+        with_cluster(async move |cluster| {
+            cluster.create(3).await;
+            let config = json!({"durable_name": "C", "ack_policy": "explicit"});
+            let request = json!({"stream_name": "S", "config": config});
+            cluster.ask("$JS.API.CONSUMER.CREATE.S.C", request).await;
+            let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+            socket.write_all(b"CONNECT {\"headers\":true}\r\nSUB r 1\r\n").await.unwrap();
+            let ask = async |subject: &str, body: &str| {
+                socket.write_all(&nats::publish(subject, "r", "", body.as_bytes())).await.unwrap();
+                let (mut seen, mut chunk) = (Vec::new(), [0; 4096]);
+                while nats::messages(&seen).is_empty() {
+                    let len = socket.read(&mut chunk).await.unwrap();
+                    seen.extend_from_slice(&chunk[..len]);
+                }
+                cluster.world.sleep(20 * MILLI).await;
+                nats::messages(&seen).remove(0)
+            };
+            // The first entries after a rest are always synced, so only the last round counts.
+            for round in 1..=5 {
+                assert_eq!(ask("S", &round.to_string()).await.json()["seq"], round);
+                let read = ask(if last_step == GET { GET } else { NEXT }, "").await;
+                assert_eq!(read.body, round.to_string().as_bytes());
+                if last_step == ACKED {
+                    ask(&read.reply, "+ACK").await;
+                }
+            }
+            cluster.servers.iter().for_each(|(process, _)| process.die(Death::PowerCut));
+            for at in 0..3 {
+                cluster.servers[at] = start(cluster.servers[at].0.host().start()).await;
+            }
+            cluster.world.sleep(SETTLE).await;
+            let stream = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+            assert_eq!(stream["state"]["messages"], 5, "{last_step}: {stream}");
+            let consumer = cluster.ask("$JS.API.CONSUMER.INFO.S.C", json!({})).await;
+            let [delivered, acked] =
+                ["delivered", "ack_floor"].map(|it| &consumer[it]["stream_seq"]);
+            assert!(last_step == GET || delivered == 5, "{consumer}");
+            assert!(last_step != ACKED || acked == 5, "{consumer}");
         });
     }
 }

@@ -1,26 +1,88 @@
-//! A confirmed ack survives a kill, without a write of the consumer's whole state.
+//! A confirmed ack survives a kill, without a write of a large state, and also if upstream's server starts next.
 
-use nats_testkit::{Client, JETSTREAM, Server, eventually};
+use nats_testkit::{Client, JETSTREAM, Server, eventually, oracle};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 const PENDING: usize = 2_000;
 
+/// A single server without and with encryption.
+fn configs() -> [String; 2] {
+    [JETSTREAM.to_owned(), JETSTREAM.replace('}', ", key: secret }")]
+}
+
+/// Has the consumer `c` of the stream S deliver so many messages, and returns their ack subjects.
+fn deliver(client: &mut Client, count: usize) -> Vec<String> {
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    client.send("PUB S 0\r\n\r\n".repeat(count - 1));
+    client.request("S", "", "");
+    let consumer = json!({
+        "durable_name": "c", "ack_policy": "explicit", "max_ack_pending": -1, "ack_wait": 1u64 << 42,
+    });
+    client.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": consumer}));
+    let (inbox, sid) = client.inbox();
+    client.publish("$JS.API.CONSUMER.MSG.NEXT.S.c", &inbox, "", count.to_string());
+    (0..count).map(|_| client.next(sid).reply).collect()
+}
+
+fn kill(server: &mut Server) {
+    server.signal(Signal::KILL);
+    eventually("the server has ended", || (!server.is_running()).then_some(()));
+}
+
+/// The largest state of default settings needs no export, and any other has all after one.
+#[test]
+fn upstream_has_them_and_all_messages_after_a_kill() {
+    let Some(upstream) = oracle::binary() else { return };
+    for (config, pending) in configs().iter().flat_map(|it| [(it, 1000), (it, PENDING)]) {
+        let mut server = Server::start(config);
+        let mut client = Client::connect(server.port, &json!({}));
+        let acks = deliver(&mut client, pending);
+        for ack in &acks[10..60] {
+            client.request(ack, "", "+ACK");
+            client.request("S", "", "");
+        }
+        kill(&mut server);
+        if pending == PENDING {
+            let mut export = std::process::Command::new(nats_testkit::server_binary());
+            export.args(["store", "export"]).arg(server.store());
+            if config.contains("secret") {
+                export.env("NATS_STORE_KEY", "secret");
+            }
+            let output = export.output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+        server.program = Some(upstream.clone());
+        server.run();
+        let mut client = Client::connect(server.port, &json!({}));
+        assert_eq!(client.api_ok("STREAM.INFO.S", &Value::Null)["state"]["messages"], pending + 50);
+        let info = client.api_ok("CONSUMER.INFO.S.c", &Value::Null);
+        assert_eq!(info["num_ack_pending"], pending - 50, "{config}");
+    }
+}
+
+#[test]
+fn the_log_restores_a_state_file_that_was_overwritten_in_part() {
+    let mut server = Server::start(JETSTREAM);
+    let mut client = Client::connect(server.port, &json!({}));
+    let acks = deliver(&mut client, 100);
+    let state_file = server.store().join("jetstream/$G/streams/S/obs/c/o.dat");
+    let file = std::fs::File::options().write(true).open(&state_file).unwrap();
+    acks[10..60].iter().for_each(|ack| _ = client.request(ack, "", "+ACK"));
+    kill(&mut server);
+    // A fold has put a synced file in its place, if one has come in between.
+    file.set_len(5).unwrap();
+    server.run();
+    let info = Client::connect(server.port, &json!({})).api_ok("CONSUMER.INFO.S.c", &Value::Null);
+    assert_eq!(info["num_ack_pending"], 50);
+}
+
 #[test]
 fn they_are_appended_and_survive_a_kill() {
-    for config in [JETSTREAM.to_owned(), JETSTREAM.replace('}', ", key: secret }")] {
+    for config in configs() {
         let mut server = Server::start(&config);
         let mut client = Client::connect(server.port, &json!({}));
-        client.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
-        client.send("PUB S 0\r\n\r\n".repeat(PENDING - 1));
-        client.request("S", "", "");
-        let consumer = json!({
-            "durable_name": "c", "ack_policy": "explicit", "max_ack_pending": -1, "ack_wait": 1u64 << 42,
-        });
-        client.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": consumer}));
-        let (inbox, sid) = client.inbox();
-        client.publish("$JS.API.CONSUMER.MSG.NEXT.S.c", &inbox, "", PENDING.to_string());
-        let acks: Vec<_> = (0..PENDING).map(|_| client.next(sid).reply).collect();
+        let acks = deliver(&mut client, PENDING);
 
         let folder = server.store().join("jetstream/$G/streams/S/obs/c");
         let state_file = || std::fs::read(folder.join("o.dat")).unwrap();
@@ -30,8 +92,7 @@ fn they_are_appended_and_survive_a_kill() {
         acks[10..60].iter().for_each(|ack| _ = client.request(ack, "", "+ACK"));
         assert!(state_file() == before, "the state was written again");
 
-        server.signal(Signal::KILL);
-        eventually("the server has ended", || (!server.is_running()).then_some(()));
+        kill(&mut server);
         server.run();
         let mut client = Client::connect(server.port, &json!({}));
         let info = client.api_ok("CONSUMER.INFO.S.c", &Value::Null);

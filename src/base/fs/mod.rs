@@ -2,6 +2,7 @@
 //! operating system, one keeps files in memory, and one in memory fails like real disks. Code on
 //! network threads calls it through [`crate::base::tasks::TaskScope::blocking`].
 
+mod behind;
 mod crash;
 mod direct;
 mod folders;
@@ -14,6 +15,7 @@ mod pool;
 mod space;
 mod windows_names;
 
+pub use behind::WriteBehind;
 pub use crash::{CrashFs, Fault};
 pub use folders::DirLock;
 pub(crate) use folders::SCRATCH;
@@ -52,6 +54,8 @@ pub struct OpenMode {
     /// Let writes bypass the system's cache, where it can do that. A write may then replace what
     /// follows it by zeros, up to the next multiple of 4 KiB, so this suits only a log.
     pub direct: bool,
+    /// Let a [`WriteBehind`] queue its writes, and its creation.
+    pub behind: bool,
     /// Permission bits of a created file; 0 means `0o600`.
     pub mode: u32,
 }

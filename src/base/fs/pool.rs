@@ -300,6 +300,7 @@ mod tests {
         append: false,
         pinned: false,
         direct: false,
+        behind: false,
         mode: 0,
     };
 

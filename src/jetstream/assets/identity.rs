@@ -96,7 +96,7 @@ impl Assets {
             // After an error, the next step tries again, and logs the cause.
             _ = consumer.add_file(IDENTITY, &self.encoded(identity.clone()));
         }
-        self.save_identity(dir, identity, consumer.created.unix_ns(), false);
+        self.save_identity(dir, identity);
     }
 
     fn encoded(&self, identity: Identity) -> Vec<u8> {
@@ -106,33 +106,15 @@ impl Assets {
         })
     }
 
-    /// Saves an asset's identity in its folder and in its log, where they exist.
-    /// `created` is the time in its `meta.inf`. Blocks.
-    pub(super) fn save_identity(
-        &self,
-        dir: Option<&Path>,
-        identity: Identity,
-        created: i64,
-        is_only_copy: bool,
-    ) {
-        // Without its identity, an older folder would be taken for a predecessor's.
-        // Nothing else tells the only copy of a stream from its successor.
-        let is_durable =
-            self.ctx.options.load().sync_always || created < identity.created || is_only_copy;
+    /// Saves an asset's identity in its folder and in its log, where they exist. The file is durable at once: a folder
+    /// without it, or with a torn one, would pass for that of any stream of its name. Blocks.
+    pub(super) fn save_identity(&self, dir: Option<&Path>, identity: Identity) {
         let (group, content) = (identity.group.clone(), self.encoded(identity));
         self.node.shared_logs().save_note(&group, Note::Identity, &content);
         let fs = self.ctx.hub.env.fs();
-        // A power cut may leave a folder without its identity only if it also begins a new history.
-        // A meta log that is always synced keeps its history.
-        // A torn file must not replace an identity either: the folder would pass for any successor's.
-        let has_one = |path: &Path| fs.metadata(path).is_ok();
-        let write = |path: &Path| match is_durable || has_one(path) {
-            true => fs.replace(path, &content, MODE),
-            false => fs.write(path, &content, MODE),
-        };
         if let Some(path) = dir.map(|dir| dir.join(IDENTITY))
             && !fs.read(&path).is_ok_and(|saved| saved == content)
-            && let Err(e) = write(&path)
+            && let Err(e) = fs.replace(&path, &content, MODE)
             && e.kind() != ErrorKind::NotFound
         {
             self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));

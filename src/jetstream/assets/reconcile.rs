@@ -304,12 +304,9 @@ impl Assets {
             }
         }
         if let Ok(stream) = account.stream(name) {
-            let (dir, created) = (stream.dir().filter(|_| is_in_files), stream.created.unix_ns());
             self.save_identity(
-                dir.as_deref(),
+                stream.dir().filter(|_| is_in_files).as_deref(),
                 assignment.identity(),
-                created,
-                assignment.group.peers.len() == 1,
             );
         }
         self.migrations.watch(&account.account.name, name, "");

@@ -31,8 +31,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// The maximum number of threads that write streams to disk.
+/// The maximum number of threads that sync the files of streams, and that write those of replicated ones.
 const COMMIT_THREADS: usize = 8;
+const WRITER_THREADS: usize = 2;
 /// The maximum number of Raft groups whose mailbox is emptied, or whose leader is moved, at the same time.
 const ELECTION_THREADS: usize = 32;
 /// The maximum number of groups that transfer their leadership at the same time. More elections would
@@ -83,6 +84,10 @@ pub struct Context {
     pub log: ServerLog,
     /// Syncs the files of streams.
     pub commits: CommitPool,
+    /// Threads that write the blocks of replicated streams.
+    pub(in crate::jetstream) block_writers: ThreadShare,
+    /// The bytes that are queued for the blocks of all streams.
+    pub(in crate::jetstream) queued_writes: Arc<Tally>,
     /// Is notified when a write error has stopped a stream.
     pub(in crate::jetstream) stream_failed: Notify,
     /// Writes the files of consumers.
@@ -184,6 +189,8 @@ impl Context {
             features,
             tasks: tasks.clone(),
             log: ServerLog::default(),
+            block_writers: ThreadShare::new(tasks, WRITER_THREADS),
+            queued_writes: Arc::default(),
             stream_failed: Notify::new(),
             commits: CommitPool::new(tasks, COMMIT_THREADS),
             elections: ThreadShare::new(tasks, ELECTION_THREADS),

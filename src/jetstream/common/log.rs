@@ -4,6 +4,9 @@
 //! Whatever tells a client or a peer of a change waits in one queue, until the log is synced up to the change's
 //! position. The job that has synced sends that output, while the next one syncs.
 //!
+//! Before that, it brings the files that lag behind the log up to date, without a sync. So after a mere kill they
+//! have all that was acknowledged, and upstream's server can start on the store of a single server.
+//!
 //! After an error the job tries again, and the output goes on waiting.
 
 use super::context::{Context, concerns_all_streams};
@@ -51,6 +54,7 @@ pub struct ServerLog {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Vec<Output>,
+    lagging: Vec<Arc<dyn LaggingFiles>>,
     /// The highest position that has to be synced.
     wanted: u64,
     is_syncing: bool,
@@ -58,6 +62,13 @@ struct Queue {
     is_closed: bool,
     /// The last pause after a failed sync.
     pause: Duration,
+}
+
+/// Files that lack changes which the log has.
+pub trait LaggingFiles: Send + Sync + std::fmt::Debug {
+    /// Writes the changes, now that the log is durable up to `synced`. Returns false if that has to wait for a later
+    /// sync. Blocks.
+    fn write(&self, synced: u64) -> bool;
 }
 
 /// Messages and work that wait for a sync.
@@ -135,11 +146,21 @@ impl ServerLog {
         self.redo().map_or(Ok(()), |redo| redo.forget(dir)).map_err(io::Error::other)
     }
 
+    /// Has `files` written before any output leaves whose position is taken after this call.
+    pub fn write_before_output(&self, files: Arc<dyn LaggingFiles>) {
+        let mut queue = self.queue.lock();
+        if !queue.is_closed {
+            return queue.lagging.push(files);
+        }
+        // The owner of the files may take locks when it is dropped.
+        drop(queue);
+    }
+
     /// Drops the output that waits, and ends the syncs, before the log is closed.
     pub fn close(&self) {
         let mut queue = self.queue.lock();
         queue.is_closed = true;
-        let waiting = std::mem::take(&mut queue.waiting);
+        let waiting = (std::mem::take(&mut queue.waiting), std::mem::take(&mut queue.lagging));
         drop(queue);
         drop(waiting);
     }
@@ -209,7 +230,8 @@ impl Context {
             let mut queue = self.log.queue.lock();
             let has_failed = !std::mem::take(&mut queue.pause).is_zero();
             let has_more = queue.wanted > wal.synced();
-            let releases = !queue.is_releasing && (!has_more || !queue.waiting.is_empty());
+            let has_work = !queue.waiting.is_empty() || !queue.lagging.is_empty();
+            let releases = !queue.is_releasing && (!has_more || has_work);
             (queue.is_syncing, queue.is_releasing) = (has_more, queue.is_releasing || releases);
             drop(queue);
             if has_failed {
@@ -231,15 +253,24 @@ impl Context {
         loop {
             let mut queue = self.log.queue.lock();
             let synced = wal.synced();
+            if !queue.lagging.is_empty() {
+                let mut lagging = std::mem::take(&mut queue.lagging);
+                drop(queue);
+                lagging.retain(|files| !files.write(synced));
+                queue = self.log.queue.lock();
+                queue.lagging.append(&mut lagging);
+            }
             let mut due: Vec<_> =
                 queue.waiting.extract_if(.., |it| it.position <= synced).collect();
             let first = due.iter().map(|output| output.position).min();
             self.log
                 .released
                 .store(first.map_or(synced, |it| it.saturating_sub(1)), Ordering::Release);
-            queue.is_releasing = first.is_some();
+            // A sync that has ended meanwhile has left its output to this job.
+            let goes_on = first.is_some() || wal.synced() > synced;
+            queue.is_releasing = goes_on;
             drop(queue);
-            if due.is_empty() {
+            if !goes_on {
                 return;
             }
             due.order_by_key(|output| output.sender);

@@ -3,6 +3,9 @@
 //! The changes go to the server's log, and cost no more than their number. Deliveries that await an
 //! acknowledgement, and confirmations of acknowledgements, wait until that log is synced. Any other change is
 //! saved within 100 ms.
+//!
+//! Nothing keeps upstream's server from starting on the store of a single server that was killed, and it reads no
+//! log. So there the state file gets a confirmed acknowledgement before its client does.
 
 use super::core::Unsaved;
 use super::outlet::answer;
@@ -11,12 +14,13 @@ use crate::base::disk::DiskUse;
 use crate::base::lock::Guard;
 use crate::broker::posts::Mark;
 use crate::broker::{Posts, Work};
+use crate::jetstream::common::log::LaggingFiles;
 use crate::store::consumer::ConsumerStore;
 use crate::store::file::consumer_store::FileConsumerStore;
-use crate::store::file::consumer_syncs;
+use crate::store::file::consumer_syncs::{self, Owner as _};
 use crate::store::stream::StoreError;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The most turns of a consumer whose deliveries wait for a sync.
@@ -40,6 +44,20 @@ impl Work for Save {
             let own = consumer.clone();
             consumer.spawn_blocking(move || own.publish(|posts| own.save(own.kept.lock(), posts)));
         }
+    }
+}
+
+/// The state file of a consumer whose confirmations wait.
+#[derive(Debug)]
+struct StateFile(Weak<Consumer>);
+
+impl LaggingFiles for StateFile {
+    fn write(&self, synced: u64) -> bool {
+        let mut is_done = true;
+        if let Some(consumer) = self.0.upgrade() {
+            consumer.with_store(&mut |kept| kept.overwrite_state(synced).map(|it| is_done = it));
+        }
+        is_done
     }
 }
 
@@ -144,6 +162,12 @@ impl Consumer {
             (state.core.take_unsaved(now, wall_ns), confirm, unsent, self.take_done(&stream, state))
         };
         let before = kept.as_ref().and_then(|kept| kept.redo()).map_or(0, |redo| redo.position());
+        if !confirm.is_empty()
+            && !self.ctx.is_clustered()
+            && kept.as_mut().is_some_and(|kept| kept.plan_overwrite())
+        {
+            self.ctx.log.write_before_output(Arc::new(StateFile(Arc::downgrade(self))));
+        }
         let written = match (&mut *kept, unsaved) {
             (Some(kept), Unsaved::All(state)) => kept.save(&state),
             (Some(kept), Unsaved::Changes(changes)) => kept.append(&changes),

@@ -1,4 +1,4 @@
-//! Writes and syncs the log: before each ack, or periodically if `sync_interval` names a time.
+//! Writes and syncs the log: before each ack, or for a stream periodically if `sync_interval` names a time.
 //!
 //! No thread waits for a sync of the shared log. The messages that follow a vote are held until it
 //! has ended.

@@ -257,7 +257,6 @@ impl Group {
         let system = ctx.system.clone().ok_or(LogError::NoPeers)?;
         let env = &ctx.hub.env;
         let now = env.clock().now();
-        let always_synced = ctx.options.load().sync_always && setup.storage == StorageType::File;
         let disk_use = match setup.storage {
             StorageType::File => DiskUse::Usual,
             StorageType::Memory => DiskUse::Never,
@@ -285,6 +284,9 @@ impl Group {
             Some("consumer") => Kind::Consumer,
             _ => Kind::Meta,
         };
+        // A duration in `sync_interval` only lets the acknowledgements of publishers come early.
+        let is_early = kind == Kind::Stream && !ctx.options.load().sync_always;
+        let always_synced = !is_early && setup.storage == StorageType::File;
         if kind == Kind::Consumer {
             core.delay_commit_notices();
         }

@@ -29,6 +29,14 @@ impl Stream {
         Some(Locked { stream: self, state: self.state.lock_within(limit)? })
     }
 
+    /// Notes a change at this position of the server's log. The caller holds the lock.
+    pub(super) fn note_logged(&self, position: u64) {
+        if position > self.logged.load(Ordering::Relaxed) {
+            self.logged.store(position, Ordering::Release);
+            self.account.upgrade().inspect(|account| account.note_logged(position));
+        }
+    }
+
     /// Subtracts a stopped or deleted stream from its account's usage.
     pub(super) fn forget_usage(&self) {
         let counted = self.counted.swap(GONE, Ordering::Relaxed);
@@ -75,10 +83,7 @@ impl DerefMut for Locked<'_> {
 impl Drop for Locked<'_> {
     fn drop(&mut self) {
         let logged = self.state.store.redo().map_or(0, |redo| redo.position());
-        if logged > self.stream.logged.load(Ordering::Relaxed) {
-            self.stream.logged.store(logged, Ordering::Release);
-            self.stream.account.upgrade().inspect(|account| account.note_logged(logged));
-        }
+        self.stream.note_logged(logged);
         let before = self.stream.counted.load(Ordering::Relaxed);
         if before != GONE {
             let now = self.state.store.get().bytes();

@@ -170,6 +170,7 @@ impl Stream {
         if syncs {
             let syncer = Arc::new(Syncer(Arc::downgrade(&stream)));
             stream.syncs.get_or_init(|| account.ctx.commits.join(syncer));
+            stream.write_behind();
         }
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&stream) as _;
         stream.endpoint.get_or_init(|| service::endpoint(&account.ctx.hub, service));

@@ -22,6 +22,9 @@ const FEW_SLEEPERS: usize = 16;
 /// About how many look-ups cost as much as one needless turn of a consumer.
 const LOOKUPS_PER_TURN: usize = 8;
 
+/// The most changes that are told apart while they wait for their sync.
+const UNSYNCED_MAX: usize = 1024;
+
 /// The consumers of a stream, under the stream's lock.
 #[derive(Debug, Default)]
 pub struct Readers {
@@ -158,6 +161,10 @@ impl Readers {
         let synced = self.synced_position();
         while self.unsynced.pop_front_if(|(position, _)| *position <= synced).is_some() {}
         match store.last_seq() > self.change.last_seq {
+            // Without readers, no sync may come for minutes. The last entry then stands for the later changes, too.
+            true if self.unsynced.len() >= UNSYNCED_MAX => {
+                self.unsynced.back_mut().into_iter().for_each(|(last, _)| *last = position)
+            }
             true => self.unsynced.push_back((position, self.change.last_seq)),
             false => self.removed_at = position,
         }

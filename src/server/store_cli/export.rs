@@ -1,13 +1,15 @@
 //! `store export`: gives a store upstream's layout again, after a kill or a power cut.
 
-use super::find::system_accounts;
+use super::find::{self, system_accounts};
 use super::{Args, Keys, SOUND, unwritable};
 use crate::base::Env;
 use crate::base::fs::{Sharing, reason};
 use crate::base::host::cache_id;
 use crate::raft::log::{Layout, LogError};
+use crate::store::file::consumer_store::{FileConsumerStore, Place};
+use crate::store::file::consumers::{self, ConsumerError};
 use crate::store::file::files::FileError;
-use crate::store::file::layout::SHARED_LOG;
+use crate::store::file::layout::{self, SHARED_LOG};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,12 +38,52 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
             *exported.get_or_insert(0) += groups;
         }
     }
+    for stream in find::streams(fs, &store)?.streams {
+        if fold_journals(env, &stream, &keys)? {
+            exported.get_or_insert(0);
+        }
+    }
     let written = match exported {
         Some(0) => writeln!(out, "The server's log is exported"),
         Some(groups) => writeln!(out, "Raft logs exported: {groups}"),
         None => writeln!(out, "Nothing to export: the store has upstream's layout"),
     };
     written.map(|()| SOUND).map_err(|e| unwritable(&e))
+}
+
+/// Folds the journals of a stream's consumers, which upstream's server ignores, into their state files. Returns
+/// whether there were any.
+fn fold_journals(env: &Env, stream: &find::Place, keys: &Keys) -> Result<bool, String> {
+    let (fs, keys, mut has_folded) = (env.fs(), keys.ring(&stream.account), false);
+    let folders = fs.read_dir(&stream.dir.join(layout::CONSUMERS)).unwrap_or_default();
+    for dir in folders.iter().filter(|dir| fs.metadata(&dir.join(layout::CONSUMER_JOURNAL)).is_ok())
+    {
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        let found = consumers::consumer(fs, dir, &stream.stream, &name, keys.as_ref());
+        let info = match found.info.and_then(|info| found.state.map(|_| info)) {
+            Ok(info) => info,
+            Err(ConsumerError::File(error @ FileError::NoKey(_))) => {
+                return Err(refusal(LogError::File(error)));
+            }
+            // A damaged consumer must not keep the whole store from upstream's server.
+            Err(error) => {
+                env.print_error(&format!("nats-server: a consumer stays as it is: {error}\n"));
+                continue;
+            }
+        };
+        let own = env.clone();
+        let place = Place {
+            fs: env.shared_fs(),
+            stream_dir: &stream.dir,
+            keys: keys.as_ref(),
+            entropy: Box::new(move |buf| own.entropy(buf)),
+            log: None,
+        };
+        let mut consumer = FileConsumerStore::open(place, &info).map_err(|e| e.to_string())?;
+        consumer.flush().map_err(|e| format!("{}: {e}", dir.display()))?;
+        has_folded = true;
+    }
+    Ok(has_folded)
 }
 
 /// Says so if `dir` is in a store whose last server has left its log, which only a start or an export reads.

@@ -5,7 +5,8 @@
 //! log, each change is written whole, and synced at once.
 //!
 //! Upstream reads only the state file. So the journal is *folded* into that when the consumer stops,
-//! and in rounds in between (`consumer_syncs`). An older state file only causes redeliveries.
+//! and in rounds in between (`consumer_syncs`). An older state file only causes redeliveries. Before an ack is
+//! confirmed, the owner can have the file overwritten without a sync, while the log has a copy to restore it from.
 //!
 //! To delete a consumer, the store renames its folder out of `obs/` in one step. No part of it can
 //! then be found under its old name.
@@ -142,6 +143,8 @@ pub struct FileConsumerStore {
     sum_was_wrong: bool,
     /// Counts the files that were written without a sync; 0 once they are all synced.
     unsynced: u32,
+    /// The position from which on the log has the state file that the journal continues; 0 if only the disk has that.
+    state_logged_at: u64,
     /// Whether it waits for a round of `consumer_syncs`.
     pub(super) is_listed: bool,
 }
@@ -185,6 +188,7 @@ impl FileConsumerStore {
             is_behind: false,
             sum_was_wrong: false,
             unsynced: 0,
+            state_logged_at: 0,
             is_listed: false,
         };
         let is_new = !replace::is_there(&*store.fs, &store.dir).map_err(io_error(&store.dir))?;
@@ -234,7 +238,8 @@ impl FileConsumerStore {
         outcome.and_then(|()| if self.has_work() { Ok(()) } else { self.trim() })
     }
 
-    fn trim(&self) -> io::Result<()> {
+    fn trim(&mut self) -> io::Result<()> {
+        self.state_logged_at = 0;
         self.redo.iter().try_for_each(|redo| redo.trim(redo.begin_checkpoint()))
     }
 
@@ -334,11 +339,45 @@ impl FileConsumerStore {
                 } else {
                     self.write_file(file, bytes)?;
                 }
+                self.state_logged_at = redo.position();
                 Box::new(Journal::after(bytes))
             }
         };
         (self.journal, self.dirty, self.has_file) = (Some(journal), false, true);
         Ok(())
+    }
+
+    /// Prepares [`Self::overwrite_state`] for the next changes. Returns false if the state is too large for that, or
+    /// the file is always current.
+    pub(crate) fn plan_overwrite(&mut self) -> bool {
+        let entries =
+            |state: &ConsumerState| state.pending.len().max(state.redelivered.len()) as u64;
+        let is_small = self.core.as_ref().is_some_and(|it| entries(it.state()) <= SMALL);
+        let is_planned = is_small && self.redo.is_some();
+        // The next write then gives the log the whole state.
+        self.dirty |= is_planned && self.state_logged_at == 0;
+        is_planned
+    }
+
+    /// Gives the state file the present state, without a sync. Returns false, and does nothing, while the log's copy of
+    /// that file is not among its durable records up to `synced`.
+    ///
+    /// # Errors
+    ///
+    /// The system's error. The log still has the state.
+    pub(crate) fn overwrite_state(&mut self, synced: u64) -> Result<bool, StoreError> {
+        if self.state_logged_at > synced {
+            return Ok(false);
+        }
+        if self.state_logged_at > 0 && self.is_behind && self.core.is_some() {
+            let (content, mode) = (self.encoded()?, OpenMode { write: true, ..Default::default() });
+            let file = self.fs.open(&self.dir.join(layout::CONSUMER_STATE), mode)?;
+            file.write_at(&content, 0)?;
+            if file.len()? > content.len() as u64 {
+                file.set_len(content.len() as u64)?;
+            }
+        }
+        Ok(true)
     }
 
     /// Writes a file that does not exist yet, or whose loss does no harm. It is durable once the log is

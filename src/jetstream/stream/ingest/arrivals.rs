@@ -2,7 +2,7 @@
 
 use super::drain_guard::DrainGuard;
 use super::inbox::{self, OfferResult, QueueLimits, Queued};
-use super::{HOLD, Incoming, answers};
+use super::{DiskWait, HOLD, Incoming, answers};
 use crate::base::disk::DiskUse;
 use crate::broker::batch::Publisher;
 use crate::broker::{Acknowledger, Arrival, Hears, Post, Posts, Service};
@@ -122,6 +122,7 @@ impl Stream {
             let mut taken = some.len();
             drain_guard.stream.turn(posts, |turn| {
                 turn.arrived = *arrived.get_or_insert(turn.began);
+                turn.waiting = DiskWait::Forbidden;
                 taken = turn.take_arrivals(some);
             });
             if taken < some.len() {

@@ -462,7 +462,7 @@ impl Turn<'_> {
     pub(super) fn passed(&mut self, seq: u64, message: &Message<'_>) {
         self.reached(seq);
         if let Some(leading) = self.ingest.pipeline.as_mut().and_then(|it| it.leading.as_mut()) {
-            leading.stored(message.last_seq, self.posts);
+            leading.stored(message.last_seq, self.held.as_mut().unwrap_or(self.posts));
         }
     }
 
@@ -649,7 +649,7 @@ impl Turn<'_> {
         };
         let asked =
             response::DeferredResponse::new(&purge.subject, &purge.reply, purge.client.as_ref());
-        asked.post(self.account, "stream_purge", answer, self.posts);
+        asked.post(self.account, "stream_purge", answer, self.once_durable());
     }
 
     fn apply_delete(&mut self, delete: &Delete) {
@@ -675,7 +675,7 @@ impl Turn<'_> {
         };
         let asked =
             response::DeferredResponse::new(&delete.subject, &delete.reply, delete.client.as_ref());
-        asked.post(self.account, "stream_msg_delete", answer, self.posts);
+        asked.post(self.account, "stream_msg_delete", answer, self.once_durable());
     }
 }
 

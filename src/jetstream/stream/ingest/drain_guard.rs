@@ -1,6 +1,6 @@
 //! The right to ingest into a stream, which one thread or piece of work holds at a time.
 
-use super::{HOLD, Queued};
+use super::{DiskWait, HOLD, Queued};
 use crate::base::disk::DiskUse;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Posts, Work, service};
@@ -16,13 +16,15 @@ pub(super) struct DrainGuard {
     pub stream: Arc<Stream>,
     /// The messages of others since a task last took over.
     taken: usize,
+    /// The next message has to wait for the disk.
+    needs_thread: bool,
     is_done: bool,
 }
 
 impl DrainGuard {
     /// For the thread that found the stream idle.
     pub fn new(stream: Arc<Stream>) -> Self {
-        Self { stream, taken: 0, is_done: false }
+        Self { stream, taken: 0, needs_thread: false, is_done: false }
     }
 
     /// Stores the messages that other threads left in the inbox. A task takes over if there are
@@ -42,27 +44,24 @@ impl DrainGuard {
             return;
         };
         self.taken += buffered.len();
-        self.go_on(buffered, 0, posts);
+        self.go_on(buffered, 0, DiskWait::Forbidden, posts);
     }
 
-    fn go_on(self, buffered: Queued, next: usize, posts: &mut Posts) {
-        match self.store(&buffered, next, posts) {
-            Some(next) => self.postpone(buffered, next, posts),
-            None => self.postpone(Queued::default(), 0, posts),
-        }
-    }
-
-    /// Stores messages from `next` on. If a turn runs out of time, returns the first that is left.
-    fn store(&self, buffered: &Queued, mut next: usize, posts: &mut Posts) -> Option<usize> {
+    /// Stores messages from `next` on, until a turn runs out of time or meets one that needs a blocking thread.
+    fn go_on(mut self, buffered: Queued, mut next: usize, wait: DiskWait, posts: &mut Posts) {
         while next < buffered.len() {
             let some = next..buffered.len().min(next + HOLD);
             next = some.end;
-            self.stream.turn(posts, |turn| next = turn.ingest_buffered(buffered, some.clone()));
+            self.stream.turn(posts, |turn| {
+                turn.waiting = wait;
+                next = turn.ingest_buffered(&buffered, some.clone());
+                self.needs_thread = turn.waiting == DiskWait::Needed;
+            });
             if next < some.end {
-                return Some(next);
+                return self.postpone(buffered, next, posts);
             }
         }
-        None
+        self.postpone(Queued::default(), 0, posts);
     }
 
     /// Leaves the messages from `next` on until the acks so far are sent and others had their turn.
@@ -93,9 +92,17 @@ impl Work for Postponed {
     }
 
     fn run(self: Arc<Self>, posts: &mut Posts) {
-        let Some((drain_guard, buffered, next)) = self.1.lock().take() else { return };
+        let Some((mut drain_guard, buffered, next)) = self.1.lock().take() else { return };
+        if std::mem::take(&mut drain_guard.needs_thread) {
+            let stream = drain_guard.stream.clone();
+            return stream.clone().spawn_blocking(move || {
+                service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                    drain_guard.go_on(buffered, next, DiskWait::Allowed, posts);
+                });
+            });
+        }
         match next < buffered.len() {
-            true => drain_guard.go_on(buffered, next, posts),
+            true => drain_guard.go_on(buffered, next, DiskWait::Forbidden, posts),
             false => drain_guard.drain(posts),
         }
     }

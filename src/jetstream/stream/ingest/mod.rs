@@ -159,6 +159,16 @@ pub struct IngestState {
     effects: Effects,
 }
 
+/// Whether a turn stores the rare message that has to wait for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DiskWait {
+    Allowed,
+    /// The turn runs on a network thread.
+    Forbidden,
+    /// It has ended before such a message, which needs a blocking thread.
+    Needed,
+}
+
 /// Everything needed to ingest messages while the stream's lock is held.
 struct Turn<'a> {
     stream: &'a Arc<Stream>,
@@ -189,6 +199,7 @@ struct Turn<'a> {
     /// When the turn began, and whether slow messages have used up its time.
     began: Mono,
     is_spent: bool,
+    waiting: DiskWait,
     /// When the messages that it is ingesting reached the stream.
     arrived: Mono,
     /// The messages that it has ingested.
@@ -248,6 +259,10 @@ impl Stream {
             let is_file = matches!(store, Store::File(_));
             let rules = ingest.rules(self);
             let is_early = !options.sync_always || rules.config.persist_mode == PersistMode::Async;
+            if let Store::File(store) = store {
+                // An early acknowledgement promises that a kill loses nothing, so the write comes before it.
+                store.write_behind().defer(!is_early || ingest.pipeline.is_some());
+            }
             // Before the room, so that messages that are stored in between are not missed.
             let proposed_by_others = ingest.proposed_held.of_others() as u64;
             let refuses_ids = ingest.ids_held.bytes() > 0 && ingest.ids_held.has_had_its_share();
@@ -277,6 +292,7 @@ impl Stream {
                 failed: None,
                 began: now,
                 is_spent: false,
+                waiting: DiskWait::Allowed,
                 arrived: now,
                 taken: 0,
             };
@@ -299,9 +315,18 @@ impl Stream {
                 failed = failed.or_else(|| store.sync().err());
             }
             let redo = store.redo().filter(|_| is_alone);
-            let position = redo.map_or(0, Redo::position);
+            let position = match self.ctx.log.wal() {
+                // A majority has the entries, but maybe no disk. One disk is enough: after a power cut on
+                // the others, no election ends without its server.
+                Some(wal) if is_file && !is_alone && is_early => match is_changed {
+                    true => wal.position(),
+                    false => self.logged(),
+                },
+                _ => redo.map_or(0, Redo::position),
+            };
             if position > self.logged() {
                 readers.hold_back(position, store.get());
+                self.note_logged(position);
             }
             if failed.is_some() {
                 // The publishers get no answer, because it is unknown what was stored.
@@ -486,7 +511,7 @@ impl Turn<'_> {
                     return taken;
                 }
                 self.take(&Incoming::new(one));
-                taken += 1;
+                taken += usize::from(self.waiting != DiskWait::Needed);
             }
         }
         taken
@@ -500,6 +525,9 @@ impl Turn<'_> {
                 return at;
             }
             buffered.get(at).iter().for_each(|message| self.take(message));
+            if self.waiting == DiskWait::Needed {
+                return at;
+            }
         }
         some.end
     }
@@ -527,6 +555,9 @@ impl Turn<'_> {
         let headers = directives::stored(message.headers);
         let message = &Incoming { headers: &headers, ..*message };
         let directives = Directives::read(message.headers);
+        if self.waiting == DiskWait::Forbidden && self.waits_for_disk(message, &directives) {
+            return (self.waiting, self.is_spent) = (DiskWait::Needed, true);
+        }
         self.count_step(directives.may_be_slow());
         if let Err(error) = self.check_author(message, &directives) {
             return self.refuse(message.reply, &error);
@@ -561,6 +592,14 @@ impl Turn<'_> {
             }
             Err(refusal) => self.refuse(message.reply, &refusal.into_error()),
         }
+    }
+
+    /// Whether storing a message takes more of the disk than a queued write.
+    #[inline]
+    fn waits_for_disk(&self, message: &Incoming<'_>, directives: &Directives<'_>) -> bool {
+        !self.is_replicated()
+            && self.rules.config.storage == StorageType::File
+            && (directives.may_purge() || self.store.waits_for_disk(message.len()))
     }
 
     /// Stores a message, or proposes it in a replicated stream. Returns its sequence.
@@ -602,10 +641,7 @@ impl Turn<'_> {
 
     /// Where output goes that shows the turn's changes to anybody but their publisher.
     fn once_durable(&mut self) -> &mut Posts {
-        match &mut self.held {
-            Some(held) if self.ingest.pipeline.is_none() => held,
-            _ => self.posts,
-        }
+        self.held.as_mut().unwrap_or(self.posts)
     }
 
     /// Records a write error; the turn stores nothing more.

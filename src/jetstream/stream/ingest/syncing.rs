@@ -2,16 +2,22 @@
 //!
 //! A turn's output (acknowledgements, republished messages, wake-ups of consumers) waits until the server's log is
 //! synced ([`crate::jetstream::common::log`]). So do the answers to gets, and consumers stop before the turn's
-//! messages. With a time in `sync_interval`, or `persist_mode: async`, only the acknowledgements leave early.
+//! messages. With a time in `sync_interval`, or `persist_mode: async`, only the acknowledgements leave early, also
+//! with replicas.
+//!
+//! A turn only queues its writes ([`WriteBehind`]). The log's job makes them before it sends the turn's output. A
+//! replicated stream has its messages in its Raft log, so nothing waits for its writes.
 //!
 //! The files are synced later, on threads that all streams share ([`crate::store::commit`]).
 
 use super::Stream;
 use crate::base::disk::DiskUse;
+use crate::base::fs::WriteBehind;
 use crate::base::limits::LONG_STEP_TIME;
 use crate::base::share;
 use crate::broker::posts::Mark;
 use crate::broker::{Posts, Work, service};
+use crate::jetstream::common::log::LaggingFiles;
 use crate::jetstream::stream::locked::Locked;
 use crate::jetstream::stream::{State, Store};
 use crate::store::commit::{CommitError, Syncable};
@@ -58,6 +64,20 @@ impl Syncable for Syncer {
     }
 }
 
+/// The queued writes to a stream's blocks.
+#[derive(Debug)]
+struct QueuedWrites(Weak<Stream>, WriteBehind);
+
+impl LaggingFiles for QueuedWrites {
+    fn write(&self, _: u64) -> bool {
+        // The log keeps what has failed, so the acknowledgements are true all the same.
+        if let (Err(error), Some(stream)) = (self.1.write_queued(), self.0.upgrade()) {
+            stream.clone().spawn_blocking(move || stream.sync_failed(&error));
+        }
+        true
+    }
+}
+
 /// Wakes a task that waits for output to be sent.
 #[derive(Debug)]
 struct Waker(mpsc::Sender<()>);
@@ -91,6 +111,20 @@ impl Work for Synced {
 }
 
 impl Stream {
+    /// Has other threads make the writes that its store queues.
+    pub(in crate::jetstream::stream) fn write_behind(self: &Arc<Self>) {
+        let Store::File(store) = &self.lock().store else { return };
+        let weak = Arc::downgrade(self);
+        store.write_behind().set_writer(self.ctx.queued_writes.hold(), move |files| {
+            let Some(stream) = weak.upgrade() else { return };
+            let writes = QueuedWrites(weak.clone(), files.clone());
+            match stream.is_replicated() {
+                true => stream.ctx.block_writers.spawn(move || _ = writes.write(0)),
+                false => stream.ctx.log.write_before_output(Arc::new(writes)),
+            }
+        });
+    }
+
     /// The position of its last write in the server's log.
     pub(in crate::jetstream) fn logged(&self) -> u64 {
         self.logged.load(Ordering::Acquire)

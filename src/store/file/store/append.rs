@@ -204,6 +204,15 @@ impl FileStore {
         Ok(block)
     }
 
+    /// Whether storing a message of this size may wait for the disk in spite of [`FileStore::write_behind`]: a new
+    /// block needs its key to be durable, and the full one may have to be compressed.
+    pub(super) fn waits_for_room(&self, len: u64) -> bool {
+        let is_full =
+            |block: &MessageBlock| !block.is_open() || block.len() + len > self.block_len_max;
+        (self.disk.keys.is_some() || self.config.compression == StoreCompression::S2)
+            && self.blocks.back().is_none_or(is_full)
+    }
+
     /// Begins a new last block.
     pub(super) fn new_block(&mut self) -> Result<(), StoreError> {
         let last = (self.totals.last_seq, self.totals.last_ns);

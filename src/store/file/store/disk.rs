@@ -91,7 +91,7 @@ impl Disk {
         self.open_block_at(
             index,
             &self.block_path(index),
-            OpenMode { write: true, ..OpenMode::default() },
+            OpenMode { write: true, behind: true, ..OpenMode::default() },
         )
     }
 
@@ -127,6 +127,7 @@ impl Disk {
             write: true,
             create: true,
             truncate: true,
+            behind: true,
             mode: FILE_MODE,
             ..OpenMode::default()
         };

@@ -90,6 +90,7 @@ use super::crypt::AssetKey;
 use super::state::Totals;
 use super::subjects::Subjects;
 use crate::base::Mono;
+use crate::base::fs::WriteBehind;
 use crate::ds::expiries::Expiries;
 use crate::model::StreamConfig;
 use crate::model::Time;
@@ -113,6 +114,8 @@ use std::sync::{Arc, Weak};
 pub struct FileStore {
     dir: PathBuf,
     disk: Disk,
+    /// See [`FileStore::write_behind`].
+    behind: WriteBehind,
     created: Time,
     config: StreamConfig,
     /// The key of the files that are not blocks.
@@ -235,6 +238,11 @@ impl FileStore {
                 self.discard_unwritten();
             }
         }
+    }
+
+    /// The queue that the writes to its blocks pass. It keeps none, unless the owner says so.
+    pub(crate) fn write_behind(&self) -> &WriteBehind {
+        &self.behind
     }
 
     /// The stream's folder.

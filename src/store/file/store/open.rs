@@ -234,13 +234,15 @@ impl FileStore {
             let made = env.fs().create_dir_all(&messages_dir).and_then(|()| env.fs().sync_dir(dir));
             made.map_err(FileError::io(&messages_dir))?;
         }
-        let disk = Disk::new(env, &messages_dir, &config.name, options.keys.clone());
+        let (env, behind) = env.with_write_behind();
+        let disk = Disk::new(&env, &messages_dir, &config.name, options.keys.clone());
         let block_len_max = options
             .block_len_max
             .unwrap_or_else(|| build::block_len_max(&config, disk.keys.is_some()));
         let mut store = Self {
             dir: dir.to_owned(),
             disk,
+            behind,
             created: info.created,
             key,
             block_len_max,

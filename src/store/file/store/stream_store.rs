@@ -157,6 +157,10 @@ impl StreamStore for FileStore {
         self.writing(|store| store.switch_log(log))
     }
 
+    fn waits_for_disk(&self, len: usize) -> bool {
+        self.waits_for_room(message_len(len, 1, 0) as u64)
+    }
+
     fn defer_flush(&mut self, max: u64) -> bool {
         let is_small = self.blocks.back().is_some_and(|block| (1..max).contains(&block.pending()));
         self.is_flush_deferred |= is_small;
