@@ -7,6 +7,7 @@ use super::options::Options;
 use super::publish_rate;
 use super::read::{ConfigError, Cx, Item, TEXTS, entries, secs};
 use super::schema;
+use crate::auth::grants::is_grant;
 use crate::auth::permissions::{Queues, split_entry};
 use crate::auth::users::{NkeyUser, Permissions, ResponsePermission, SubjectPermission, User};
 use crate::base::duration::GoDuration;
@@ -70,7 +71,7 @@ pub(super) fn top_level(
 ) -> Result<(), ConfigError> {
     let auth = block(item, cx)?;
     if auth.has_credentials {
-        cx.credentials = Some(item.pos.clone());
+        cx.void_restrictions.note_credentials(item);
     }
     options.auth_block_defined = true;
     options.username = auth.user.clone();
@@ -434,12 +435,15 @@ pub(super) fn permissions(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Permissions
             ),
         }
     }
+    let mut allowed = permissions.publish.iter().flat_map(|side| side.allow.iter().flatten());
+    let has_grants = allowed.any(|entry| is_grant(entry));
     for entry in entries(map) {
         match Key::find(&entry.key()) {
             Some(Key::Publish) if permissions.response.is_none() => {
                 cx.void_restrictions.note_subjects(entry, permissions.publish.as_ref());
             }
-            Some(Key::Subscribe) => {
+            // Grants leave a user without a list only its inboxes.
+            Some(Key::Subscribe) if !has_grants => {
                 cx.void_restrictions.note_subjects(entry, permissions.subscribe.as_ref())
             }
             _ => {}

@@ -3,7 +3,7 @@
 use super::options::Options;
 use super::read::{ConfigError, Cx, Item, entries};
 use super::schema::{TOP_LEVEL, Table, Type};
-use crate::conf::{Map, Pos, ValueKind};
+use crate::conf::{Map, ValueKind};
 
 /// The warnings about a whole configuration. `-t` prints them and succeeds; a start logs them, and
 /// a reload those that are new. Each function returns its texts, or none.
@@ -76,22 +76,16 @@ impl Options {
         Some(format!("{problem}: everybody may connect"))
     }
 
-    /// Refuses credentials with which everybody could connect: an empty password or token, or a
-    /// password without a user.
-    pub(super) fn check_credentials(&self, block: Option<Pos>) -> Result<(), ConfigError> {
-        if block.is_none() || self.authenticates() {
-            return Ok(());
-        }
-        let message = "'authorization' names nobody: everybody could connect".to_owned();
-        Err(ConfigError { pos: block, message })
-    }
-
     /// Refuses a reload that would turn off authentication because a file is empty or no longer
     /// names any user. Saving a file may empty it first.
     pub(super) fn check_reload(&self, running: &Self) -> Result<(), ConfigError> {
         let empty = self.empty_files.first() == Some(&self.config_file);
+        // An empty file is refused in any case, since nobody has decided on its content.
+        let only_warns = self.guards_only_warn && self.empty_files.is_empty();
         let problem = match self.open_by_mistake() {
-            Some(problem) if running.authenticates() => problem,
+            Some(problem) if running.authenticates() && !only_warns => {
+                format!("{problem}: name a user, or remove it if that is meant")
+            }
             _ if empty => format!("{} has no values", self.config_file),
             _ => return Ok(()),
         };

@@ -102,10 +102,6 @@ fn apply(
     operator::complete(&mut options.operator, &mut options.system_account);
     check_callout_accounts(options, &mut cx);
     cx.check(options.http_authorization.check(options));
-    if cx.errors.is_empty() {
-        let block = cx.credentials.take();
-        cx.check(options.check_credentials(block));
-    }
     note_quotes(&mut cx, map, &mut options.noted);
     cx.void_restrictions.note_empty_files(map, &options.empty_files);
     options.void_restrictions = std::mem::take(&mut cx.void_restrictions);

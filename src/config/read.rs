@@ -52,9 +52,6 @@ pub(super) struct Cx<'e> {
     pub(super) env: &'e Env,
     /// Ignore missing certificates and keys.
     pub(super) without_certs: bool,
-    /// Position of the clients' `authorization {}` block, if it has a user, password or token, even
-    /// an empty one.
-    pub(super) credentials: Option<Pos>,
     pub(super) void_restrictions: VoidRestrictions,
     pub(super) errors: Vec<ConfigError>,
     pub(super) warnings: Vec<Warning>,
@@ -66,7 +63,6 @@ impl<'e> Cx<'e> {
         Self {
             env,
             without_certs: false,
-            credentials: None,
             void_restrictions: VoidRestrictions::default(),
             errors: Vec::new(),
             warnings: Vec::new(),

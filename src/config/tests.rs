@@ -165,8 +165,9 @@ fn who_may_connect_by_mistake() {
         assert_eq!(cautions(text), [""; 0], "{text}");
     }
     for text in ["token: ''", "password: a", "user: '', password: a"] {
-        let refused = refused(&format!("authorization {{ {text} }}"));
-        assert!(refused.ends_with("names nobody: everybody could connect"), "{refused}");
+        let mut options = load(&format!("authorization {{ {text} }}")).unwrap();
+        let refused = options.validate().unwrap_err().to_string();
+        assert!(refused.contains("names nobody, so everybody could connect"), "{refused}");
     }
     let (some, none) =
         (load(&format!("authorization {{ {users} }}")).unwrap(), load("port: 1").unwrap());
@@ -182,7 +183,10 @@ fn a_reload_takes_no_authentication_away_by_mistake() {
     let running = load(&format!("authorization {{ {users} }}")).unwrap();
     let check = |text: &str, running: &Options| load(text).unwrap().check_reload(running);
     let refused = check("authorization { users: [] }", &running).unwrap_err().to_string();
-    assert_eq!(refused, "'authorization' names nobody: everybody may connect");
+    assert!(
+        refused.starts_with("'authorization' names nobody: everybody may connect"),
+        "{refused}"
+    );
     for meant in ["port: 1", &format!("accounts {{ A {{ {users} }} }}, authorization {{}}")] {
         assert_eq!(check(meant, &running), Ok(()), "{meant}");
     }

@@ -12,8 +12,9 @@ use crate::conf::{Map, ValueKind};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct VoidRestrictions {
     certain: Vec<String>,
-    /// The first place that should name users. It is harmless if others must log in, also by a flag.
-    without_users: Option<String>,
+    /// The first place that should ask for a login, and what to write there. It is harmless if others
+    /// must log in, also by a flag.
+    without_login: Option<(String, &'static str)>,
 }
 
 fn is_empty_list(item: Item<'_>) -> bool {
@@ -24,16 +25,24 @@ impl VoidRestrictions {
     /// Looks at a list of users.
     pub(super) fn note_users(&mut self, list: Item<'_>) {
         if is_empty_list(list) {
-            self.without_users
-                .get_or_insert_with(|| format!("{}: the list of users is empty", list.pos));
+            let place = format!("{}: the list of users is empty", list.pos);
+            self.without_login.get_or_insert((place, "name a user"));
         }
+    }
+
+    /// Notes an `authorization` block with a user, a password or a token. That asks for no login if it
+    /// is empty, or a password without a user.
+    pub(super) fn note_credentials(&mut self, block: Item<'_>) {
+        let place = format!("{}: 'authorization' names nobody", block.pos);
+        let advice = "write a token, or a user and a password, that are not empty";
+        self.without_login.get_or_insert((place, advice));
     }
 
     /// Looks at the included files without values, which may be those that `file` takes its users from.
     pub(super) fn note_empty_files(&mut self, file: &Map, empty: &[String]) {
         let takes_users = |item: Item<'_>| ["authorization", "accounts"].contains(&&*item.key());
         if let Some(first) = empty.first().filter(|_| entries(file).any(takes_users)) {
-            self.without_users.get_or_insert_with(|| format!("{first} has no values"));
+            self.without_login.get_or_insert((format!("{first} has no values"), "name a user"));
         }
     }
 
@@ -41,17 +50,20 @@ impl VoidRestrictions {
     pub(super) fn note_subjects(&mut self, side: Item<'_>, read: Option<&SubjectPermission>) {
         let is_allow =
             |it: &Item<'_>| matches!(AllowAndDeny::find(&it.key()), Some(AllowAndDeny::Allow));
-        let list = match side.kind() {
-            ValueKind::Map(map) => entries(map).filter(is_allow).last(),
-            _ => Some(side),
+        let (kind, empty) = match side.kind() {
+            ValueKind::Map(map) if map.is_empty() => ("block", Some(side)),
+            ValueKind::Map(map) => {
+                ("list", entries(map).filter(is_allow).last().filter(|it| is_empty_list(*it)))
+            }
+            _ => ("list", Some(side).filter(|it| is_empty_list(*it))),
         };
         let is_open =
-            read.is_some_and(|it| it.allow.is_none() && !it.deny.iter().any(|it| it == ">"));
-        if let Some(list) = list.filter(|list| is_open && is_empty_list(*list)) {
+            read.is_none_or(|it| it.allow.is_none() && !it.deny.iter().any(|it| it == ">"));
+        if let Some(empty) = empty.filter(|_| is_open) {
             self.certain.push(format!(
-                "{}: the empty list of {} allows every subject: write {{ deny: \">\" }} to allow none, \
-                 or leave the list out to allow all",
-                list.pos, side.name
+                "{}: the empty {kind} of {} allows every subject: write {{ deny: \">\" }} to allow none, \
+                 or leave the {kind} out to allow all",
+                empty.pos, side.name
             ));
         }
     }
@@ -70,12 +82,10 @@ impl VoidRestrictions {
 impl Options {
     /// Describes the restrictions that restrict nothing.
     pub(super) fn void_restrictions(&self) -> Vec<String> {
-        let VoidRestrictions { certain, without_users } = &self.void_restrictions;
+        let VoidRestrictions { certain, without_login } = &self.void_restrictions;
         let is_open = !self.authenticates() && self.auth_hooks.clients.is_none();
-        let open = without_users.iter().filter(|_| is_open).map(|place| {
-            format!(
-                "{place}, so everybody could connect: name a user, or remove it if that is meant"
-            )
+        let open = without_login.iter().filter(|_| is_open).map(|(place, advice)| {
+            format!("{place}, so everybody could connect: {advice}, or remove it if that is meant")
         });
         open.chain(certain.iter().cloned()).collect()
     }

@@ -27,6 +27,10 @@ fn the_check_says_what_to_write_and_warn_lets_it_pass() {
         ("accounts { A { users: [] } }", "name a user"),
         ("authorization { include empty.conf }", "name a user"),
         ("accounts { include empty.conf }", "name a user"),
+        ("authorization { token: '' }", "write a token"),
+        ("authorization { password: secret }", "a user and a password"),
+        (&user("publish: {}"), "deny: \">\""),
+        (&user("publish: a, subscribe: {}"), "deny: \">\""),
         ("authorization { token: '$secret1' }", "remove the quotes"),
         ("authorization { users: [{user: a, pass: '${NOT_SET_HERE}'}] }", "remove the quotes"),
         (&user("publish: []"), "deny: \">\""),
@@ -53,6 +57,8 @@ fn what_restricts_or_does_not_pretend_to_passes() {
         &user("publish { allow: a, deny: [] }"),
         &user("publish { allow: [], deny: '>' }"),
         &user("publish: [], allow_responses: true"),
+        &user("publish: {}, allow_responses: true"),
+        &user("publish: '$CAN.read.S', subscribe: {}"),
     ] {
         let (is_valid, said) = check(config, &[]);
         assert!(is_valid, "{config}: {said}");
@@ -72,4 +78,26 @@ fn a_reload_with_a_list_that_came_out_empty_keeps_the_permissions() {
     client.publish("b", "", "", "");
     client.flush();
     assert_eq!(client.errors.len(), 1);
+}
+
+#[test]
+fn a_reload_without_users_says_what_to_write_and_warn_lets_it_pass() {
+    let server = Server::start(&user("publish: [a]"));
+    let reload = |config: &str| {
+        let before = server.log().len();
+        server.configure(config);
+        server.signal(Signal::HUP);
+        eventually("the reload has ended", || {
+            let log = server.log().split_off(before);
+            let is_end = |line: &str| {
+                line.ends_with('\n')
+                    && ["Failed to reload", "Reloaded server"].iter().any(|it| line.contains(it))
+            };
+            log.split_inclusive('\n').any(is_end).then_some(log)
+        })
+    };
+    let said = reload("authorization { users: [] }");
+    assert!(said.contains("Failed to reload") && said.contains("name a user"), "{said}");
+    let said = reload("authorization { users: [] }, permission_guards: warn");
+    assert!(said.contains("Reloaded server") && said.contains("name a user"), "{said}");
 }
