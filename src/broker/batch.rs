@@ -79,17 +79,22 @@ pub(super) struct Ended {
     sub: Arc<Subscription>,
     /// The subscription's account, if the message reached it through an import.
     importer: Option<Arc<Account>>,
-    is_refused: bool,
+    /// The reply subjects of the deliveries that it was refused.
+    refused: Vec<Box<[u8]>>,
 }
 
 impl Ended {
     pub(super) fn new(endpoint: &Arc<Endpoint>, sub: &Arc<Subscription>, target: &Target) -> Self {
         let importer = target.import.as_ref().and_then(|import| import.account.upgrade());
-        Self { endpoint: endpoint.clone(), sub: sub.clone(), importer, is_refused: false }
+        Self { endpoint: endpoint.clone(), sub: sub.clone(), importer, refused: Vec::new() }
     }
 
-    pub(super) fn refused(self) -> Self {
-        Self { is_refused: true, ..self }
+    /// Notes in `all` that this subscription was refused the delivery with the reply subject `ack`.
+    pub(super) fn note_refused(self, ack: &[u8], all: &mut Vec<Self>) {
+        match all.last_mut().filter(|last| Arc::ptr_eq(&last.sub, &self.sub)) {
+            Some(last) => last.refused.push(ack.into()),
+            None => all.push(Self { refused: vec![ack.into()], ..self }),
+        }
     }
 }
 
@@ -642,7 +647,7 @@ fn deliverable(
         || flags & flag::DENY_FILTER == 0 || !endpoint.delivery_denied(subject, sub.listed_queue());
     echo && flags & flag::UNWRITABLE == 0
         && endpoint.closing().is_none()
-        && !sub.is_closed()
+        && (!sub.is_closed() || sub.is_refused())
         && !sub.exhausted()
         && !endpoint.skips_messages()
         && permitted()

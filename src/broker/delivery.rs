@@ -652,7 +652,7 @@ impl<'a> Delivery<'a> {
     }
 
     /// Whether a user with grants may read this message, if it is a consumer's delivery that comes by `to`.
-    /// If not, the subscription ends, so that the consumer finds no interest and keeps its other messages.
+    /// If not, the subscription ends, and the consumer gets its deliveries back ([`super::untaken`]).
     #[inline]
     fn is_granted(
         &mut self,
@@ -668,13 +668,14 @@ impl<'a> Delivery<'a> {
         let reply = self.source.reply(message);
         let ack = ReturnPath::split(reply).map_or(reply, |(_, reply)| reply);
         let subject = deliver_as.unwrap_or_else(|| self.source.subject(message));
-        if !ack.starts_with(b"$JS.ACK.") || self.endpoint.may_get_delivery(to, ack, subject) {
+        if !ack.starts_with(b"$JS.ACK.") {
+            return !sub.is_refused();
+        }
+        if !sub.is_refused() && self.endpoint.may_get_delivery(to, ack, subject) {
             return true;
         }
-        if !sub.is_closed() {
-            sub.close();
-            self.ended.push(Ended::new(self.endpoint, sub, target).refused());
-        }
+        sub.refuse();
+        Ended::new(self.endpoint, sub, target).note_refused(ack, self.ended);
         false
     }
 

@@ -237,8 +237,9 @@ pub trait Owner: Send + Sync {
     fn slow_consumer(&self);
     /// Ends a subscription of this account that reached its maximum of deliveries.
     fn sub_exhausted(&self, account: &Account, sub: &Arc<Subscription>);
-    /// Ends a subscription of this account that was sent a delivery which its user may not read.
-    fn sub_refused(&self, _: &Account, _: &Arc<Subscription>) {}
+    /// Forgets a subscription that was sent a delivery which its user may not read, and tells the client.
+    /// The caller removes it from its account.
+    fn sub_refused(&self, _: &Arc<Subscription>) {}
     /// Traces a delivery: its line, and its payload with the CRLF.
     fn trace_delivery(&self, _line: &[u8], _payload: &[u8], _header_len: usize) {}
     /// Traces whole operations that are sent to another server.

@@ -68,6 +68,7 @@ mod slow_link;
 pub mod sub;
 pub mod sublist;
 pub mod trace;
+mod untaken;
 pub(crate) mod user_path;
 pub mod websocket;
 pub mod workspace;

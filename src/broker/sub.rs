@@ -41,6 +41,7 @@ pub struct Subscription {
     weight: u16,
     kind: Kind,
     closed: AtomicBool,
+    refused: AtomicBool,
     /// Changed only under the sublist's lock.
     withdrawn: AtomicBool,
 }
@@ -68,6 +69,7 @@ impl Subscription {
             weight: 1,
             kind: Kind::Client,
             closed: AtomicBool::new(false),
+            refused: AtomicBool::new(false),
             withdrawn: AtomicBool::new(false),
         }
     }
@@ -193,6 +195,17 @@ impl Subscription {
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
+    }
+
+    /// Closes it, since it was sent a delivery that its user may not read.
+    pub(super) fn refuse(&self) {
+        self.refused.store(true, Ordering::Relaxed);
+        self.close();
+    }
+
+    /// Whether it only stays to give deliveries back to their consumers.
+    pub fn is_refused(&self) -> bool {
+        self.refused.load(Ordering::Relaxed)
     }
 
     /// See [`super::Sublist::withdraw`].

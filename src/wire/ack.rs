@@ -9,6 +9,10 @@ use crate::base::text::parse_u64;
 const ACK: &[u8] = b"$JS.ACK.";
 const FLOW_CONTROL: &[u8] = b"$JS.FC.";
 
+/// What a server sends in place of an ack for a delivery that no client has got. Upstream's servers
+/// ignore it.
+pub(crate) const UNTAKEN: &[u8] = b"-UNTAKEN";
+
 /// Whether `subject` begins as an ack or a flow control reply does.
 #[inline]
 pub(crate) fn has_prefix(subject: &[u8]) -> bool {

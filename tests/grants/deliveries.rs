@@ -108,13 +108,107 @@ fn a_lost_grant_ends_the_deliveries_of_another_server() {
     fill(&mut admin, 1);
     let leader = admin.api_ok("STREAM.INFO.S", &Value::Null)["cluster"]["leader"].clone();
     let server = &servers[usize::from(leader == "n1")];
-    lose_grants(server, &mut admin, || {
-        let path = server.path("server.conf");
-        let file = std::fs::read_to_string(&path).unwrap();
-        std::fs::write(path, file.replace(&account(&BEFORE, ""), &account(&AFTER, ""))).unwrap();
-        server.signal(Signal::HUP);
-        eventually("it has reloaded", || server.log().contains("Reloaded server").then_some(()));
+    lose_grants(server, &mut admin, || replace_users(server, &BEFORE, &AFTER));
+}
+
+/// Reloads a server for the first time, with other users and the rest of its file as it is.
+fn replace_users(server: &Server, before: &[(&str, &str)], after: &[(&str, &str)]) {
+    let path = server.path("server.conf");
+    let file = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, file.replace(&account(before, ""), &account(after, ""))).unwrap();
+    server.signal(Signal::HUP);
+    eventually("it has reloaded", || server.log().contains("Reloaded server").then_some(()));
+}
+
+const WORKER: [(&str, &str); 1] = [("u", "$CAN.consume.S.* out.> +out.>")];
+const FORMER_WORKER: [(&str, &str); 1] = [("u", "$CAN.info.S out.> +out.>")];
+/// The consumers that [`WORKER`] reads, and the subscription for each. The first two are for pulls.
+const SHARED: [(&str, &str); 4] = [
+    ("stays", "_INBOX.stays"),
+    ("returns", "_INBOX.returns"),
+    ("push", "out.push"),
+    ("group", "out.group q"),
+];
+/// More messages than a consumer sends at once, so that some are under way when the first is refused.
+const BACKLOG: u64 = 900;
+
+/// Has a user of `server` lose its grant for consumers that deliver each message once, and fills their stream.
+/// `place` may move a new consumer.
+fn strand_readers(server: &Server, admin: &mut Client, place: impl Fn(&mut Client, &str)) {
+    let mut clients = SHARED.map(|(name, to)| {
+        let mut config = json!({"durable_name": name, "ack_policy": "explicit", "max_deliver": 1,
+            "ack_wait": 3_600_000_000_000_u64});
+        if to.starts_with("out.") {
+            let (subject, group) = to.split_once(' ').unwrap_or((to, ""));
+            (config["deliver_subject"], config["deliver_group"]) = (json!(subject), json!(group));
+        }
+        attach(admin, name, config);
+        place(admin, name);
+        let mut client = server.client("u");
+        let sid = client.subscribe(to);
+        let has_reader = |admin: &mut Client| {
+            let info = served(admin, &format!("$JS.API.CONSUMER.INFO.S.{name}"), "").json();
+            (info["num_waiting"].as_u64() > Some(0) || info["push_bound"] == true).then_some(())
+        };
+        eventually("the consumer has a reader", || {
+            if to.starts_with("_INBOX.") {
+                client.publish(&format!("$JS.API.CONSUMER.MSG.NEXT.S.{name}"), to, "", "1000");
+            }
+            client.flush();
+            has_reader(admin)
+        });
+        (client, sid)
     });
+    replace_users(server, &WORKER, &FORMER_WORKER);
+    // A client with a new token subscribes again, and its old pull still waits.
+    let mut returned = server.client("u");
+    let sid = returned.subscribe(SHARED[1].1);
+    returned.flush();
+    clients[1] = (returned, sid);
+    (1..BACKLOG).for_each(|_| admin.publish("s.a.3", "", "", "later"));
+    admin.request("s.a.3", "", "later");
+    clients.iter_mut().for_each(|(client, sid)| assert_delivery_refused(client, *sid));
+}
+
+/// Checks that another reader gets each message of [`strand_readers`], as its first delivery.
+fn assert_nothing_is_used_up(reader: &mut Client) {
+    for (name, to) in &SHARED {
+        let sid = match to.starts_with("out.") {
+            true => reader.subscribe(to),
+            false => pull_all(reader, name),
+        };
+        let mut seqs = std::collections::BTreeSet::new();
+        while (seqs.len() as u64) < BACKLOG {
+            let message = reader.next(sid);
+            let numbers: Vec<_> = message.reply.rsplit('.').map(str::to_owned).collect();
+            assert_eq!(numbers[4], "1", "{name}: {message:?}");
+            assert!(seqs.insert(numbers[3].clone()), "{name}: {message:?}");
+        }
+    }
+}
+
+fn pull_all(reader: &mut Client, name: &str) -> u32 {
+    let (inbox, sid) = reader.inbox();
+    reader.publish(&format!("$JS.API.CONSUMER.MSG.NEXT.S.{name}"), &inbox, "", "1000");
+    sid
+}
+
+#[test]
+fn a_lost_grant_costs_other_readers_no_delivery() {
+    let (server, mut admin) = start(&WORKER);
+    strand_readers(&server, &mut admin, |_, _| ());
+    assert_nothing_is_used_up(&mut admin);
+}
+
+#[test]
+fn a_lost_grant_costs_no_delivery_of_a_leader_on_another_server() {
+    let servers = cluster(3, &config(&WORKER));
+    let mut admin = servers[1].client("admin");
+    fill(&mut admin, 3);
+    strand_readers(&servers[0], &mut admin, |admin, name| {
+        admin.move_leader("CONSUMER", &format!("S.{name}"), "n2");
+    });
+    assert_nothing_is_used_up(&mut admin);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::broker::delivery::{CONTROL, Delivery};
 use crate::broker::format::Source;
 use crate::broker::hub::count;
 use crate::broker::outbound::Sent;
-use crate::broker::{Account, Kind};
+use crate::broker::{Kind, untaken};
 use smallvec::SmallVec;
 use std::rc::Rc;
 
@@ -104,7 +104,7 @@ impl Batch {
         if self.deliveries >= MESSAGES_PER_FLUSH {
             self.check_time(by);
         }
-        self.reset(by.scope.account, touched);
+        self.reset(by, touched);
         reached
     }
 
@@ -131,7 +131,7 @@ impl Batch {
         }
     }
 
-    fn reset(&mut self, account: &Account, mut touched: Vec<Touched>) {
+    fn reset(&mut self, by: &Publisher<'_>, mut touched: Vec<Touched>) {
         /// A buffer that grew beyond this in one batch is shrunk.
         const KEEP: usize = 4 * READ_SCRATCH;
         for Touched { notes, .. } in touched.drain(..) {
@@ -157,13 +157,18 @@ impl Batch {
             buffer.shrink_to(KEEP);
         }
         self.stamp += 1;
-        for Ended { endpoint, sub, importer, is_refused } in self.ended.drain(..) {
-            if let Some(owner) = endpoint.owner() {
-                let account = importer.as_deref().unwrap_or(account);
-                match is_refused {
-                    true => owner.sub_refused(account, &sub),
-                    false => owner.sub_exhausted(account, &sub),
-                }
+        for Ended { endpoint, sub, importer, refused } in self.ended.drain(..) {
+            let (account, owner) =
+                (importer.as_ref().unwrap_or(by.scope.account), endpoint.owner());
+            if refused.is_empty() {
+                owner.inspect(|owner| owner.sub_exhausted(account, &sub));
+            } else {
+                owner.inspect(|owner| owner.sub_refused(&sub));
+                untaken::end_refused(
+                    by.hub,
+                    (sub, account.clone()),
+                    (refused, by.scope.account.clone()),
+                );
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::broker::endpoint::Postponed;
 use crate::broker::matched::Verdict;
 use crate::broker::posts::{Dropped, Envelope, Item, Posts, Provenance};
 use crate::broker::return_path::{SERVICES, answer_targets};
-use crate::broker::{Account, Endpoint, Hub, Kind, Workspace};
+use crate::broker::{Account, Endpoint, Hub, Kind, Workspace, untaken};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -231,6 +231,15 @@ impl Batch {
                 if let Some(trace) = trace {
                     self.trace(&by, &publication, result, &posts.buffer, trace);
                     continue;
+                }
+                // The subscriber has gone while a consumer's delivery waited for its commit.
+                if result.targets.is_empty()
+                    && result.members.is_empty()
+                    && parts.reply.starts_with(b"$JS.ACK.")
+                    && relayed.is_empty()
+                    && !account.has_interest(parts.to)
+                {
+                    untaken::give_back(account, parts.reply, &mut self.posts);
                 }
                 let marks = match parts.subject == parts.to {
                     true => (0, 0),

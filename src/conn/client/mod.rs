@@ -565,8 +565,12 @@ impl Owner for Client {
         self.drop_sub(account, sub);
     }
 
-    fn sub_refused(&self, account: &Account, sub: &Arc<Subscription>) {
-        self.drop_sub(account, sub);
+    fn sub_refused(&self, sub: &Arc<Subscription>) {
+        if !self.endpoint.remove_sub(self.ctx.hub.seed, sub) {
+            // An earlier delivery or the client has ended it.
+            return;
+        }
+        self.trace_dropped(sub);
         let subject = quote(mark::unmarked(sub.subject()).as_deref().unwrap_or(sub.subject()));
         self.send_err(&format!("Permissions Violation for Subscription to {subject}"));
         self.log_error(&format!(

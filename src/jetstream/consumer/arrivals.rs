@@ -301,6 +301,9 @@ impl Consumer {
             });
             state.core.nak(token, delay, now, &mut out);
             (token.seq > 0, true)
+        } else if payload == ack::UNTAKEN {
+            state.core.take_back(token);
+            (false, true)
         } else if payload == b"+WPI" {
             state.core.progress(token, now);
             (token.seq > 0, false)

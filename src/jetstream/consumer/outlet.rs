@@ -48,9 +48,14 @@ struct Subscribers {
     behind: Option<Arc<Endpoint>>,
 }
 
+/// Leaves out the subscriptions that would only give a delivery back.
+fn takers(subs: &[Arc<Subscription>]) -> impl Iterator<Item = &Arc<Subscription>> {
+    subs.iter().filter(|sub| !sub.is_refused())
+}
+
 impl Collect for Subscribers {
     fn plain(&mut self, subs: &[Arc<Subscription>]) {
-        for endpoint in subs.iter().filter_map(|sub| sub.endpoint().upgrade()) {
+        for endpoint in takers(subs).filter_map(|sub| sub.endpoint().upgrade()) {
             self.any = true;
             if Consumer::is_behind(&endpoint) {
                 self.behind = Some(endpoint);
@@ -62,11 +67,11 @@ impl Collect for Subscribers {
         // One member that keeps up will do.
         let mut all = Self { any: false, behind: None };
         let ready = |endpoint: &Arc<Endpoint>| !Consumer::is_behind(endpoint);
-        let members = || subs.iter().filter_map(|sub| sub.endpoint().upgrade());
+        let members = || takers(subs).filter_map(|sub| sub.endpoint().upgrade());
         if !members().any(|endpoint| ready(&endpoint)) {
             all.plain(subs);
         }
-        self.any |= all.any || !subs.is_empty();
+        self.any |= all.any || takers(subs).next().is_some();
         self.behind = self.behind.take().or(all.behind);
     }
 }

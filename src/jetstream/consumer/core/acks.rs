@@ -211,6 +211,20 @@ impl Core {
         self.watch_acks(seq, now);
     }
 
+    /// Takes back a delivery that no client has got, so that it does not count against `max_deliver`.
+    pub fn take_back(&mut self, token: Token) {
+        // Two subscriptions may give the same delivery back, and the next one may be out by then.
+        let is_open =
+            |it: &&Entry| it.held == Held::No && it.last_sent == token.consumer_seq as u32;
+        let Some(&Entry { seq, consumer_seq, .. }) = self.pending.get(token.seq).filter(is_open)
+        else {
+            return;
+        };
+        self.queue_untaken(seq);
+        self.changed = true;
+        self.record_update(Update::Held { consumer_seq, seq, stored_time: Entry::UNTAKEN_TIME });
+    }
+
     /// Restarts the ack wait, because the client is still working on the message.
     pub fn progress(&mut self, token: Token, now: i64) {
         self.last_used = now;

@@ -376,7 +376,7 @@ impl Core {
         keys.stall.iter_mut().for_each(|(_, left)| *left += 1);
         self.pending.hold(seq, Held::No);
         if let Some(entry) = self.pending.get_mut(seq) {
-            entry.time = now;
+            (entry.time, entry.last_sent) = (now, self.delivered.consumer_seq as u32);
             entry.set_stored_at(time_ns as u64);
         }
         self.watch_acks(seq, now);

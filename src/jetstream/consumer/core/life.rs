@@ -215,7 +215,8 @@ impl Core {
             false => entry.time,
         };
         let timestamp = time.saturating_sub(now).saturating_add(wall_ns);
-        let timestamp = entry.held.stored_time().unwrap_or(timestamp);
+        let untaken = entry.is_untaken.then_some(super::Entry::UNTAKEN_TIME);
+        let timestamp = entry.held.stored_time().or(untaken).unwrap_or(timestamp);
         Pending { sequence: entry.consumer_seq, timestamp }
     }
 
@@ -258,6 +259,8 @@ impl Core {
             && !self.redelivered.contains_key(&seq)
         {
             self.pending.hold(seq, Held::Deferred);
+        } else if time == super::Entry::UNTAKEN_TIME {
+            self.queue_untaken(seq);
         }
     }
 

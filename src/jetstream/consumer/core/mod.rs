@@ -85,7 +85,8 @@ pub enum Interest {
 pub enum Update {
     /// A message was delivered; with its delivery count.
     Delivered { consumer_seq: u64, seq: u64, deliveries: u64, time: i64 },
-    /// A message is pending without an ack wait. `stored_time` is that of [`Held::stored_time`].
+    /// A message is pending without an ack wait. `stored_time` is that of [`Held::stored_time`], or
+    /// tells that its delivery was taken back.
     Held { consumer_seq: u64, seq: u64, stored_time: i64 },
     /// A message is acked or dropped; with `ack_policy: all`, so are all before it.
     Acked { consumer_seq: u64, seq: u64 },
@@ -470,7 +471,7 @@ impl Core {
             _ => {}
         }
         if let Some(seq) = self.next_redelivery(source, out) {
-            let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0).saturating_add(2);
+            let deliveries = self.deliveries(seq).saturating_add(1);
             return self.send(source, reply, deliveries, now, out);
         }
         let most = usize::try_from(self.config.max_ack_pending).unwrap_or(usize::MAX);
@@ -565,7 +566,7 @@ impl Core {
         if self.pace.as_mut().is_some_and(|pace| !pace.allows(message, now)) {
             return Some(StopReason::Idle);
         }
-        let again = deliveries > 1;
+        let again = self.again.front() == Some(&message.seq);
         let left = self.left().saturating_sub(u64::from(!again));
         let consumer_seq = self.delivered.consumer_seq.saturating_add(1);
         let numbers = [deliveries, message.seq, consumer_seq, message.time_ns as u64, left];
@@ -625,11 +626,13 @@ impl Core {
         self.last_delivery = Some(now);
         self.last_used = now;
         self.record_update(Update::Delivered { consumer_seq, seq, deliveries, time: now });
-        if deliveries > 1 {
-            self.again.pop_front();
-            self.redelivered.insert(seq, deliveries - 1);
+        if self.again.pop_front_if(|first| *first == seq).is_some() {
+            if deliveries > 1 {
+                self.redelivered.insert(seq, deliveries - 1);
+            }
             if let Some(entry) = self.pending.get_mut(seq) {
-                (entry.time, entry.queued) = (now, false);
+                (entry.time, entry.queued, entry.is_untaken) = (now, false, false);
+                entry.last_sent = consumer_seq as u32;
                 entry.set_stored_at(time_ns as u64);
             }
             self.watch_acks(seq, now);

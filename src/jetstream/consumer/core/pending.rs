@@ -60,10 +60,14 @@ pub struct Entry {
     pub seq: u64,
     /// The sequence of its first delivery.
     pub consumer_seq: u64,
+    /// The lower half of the sequence of its last delivery.
+    pub last_sent: u32,
     /// When the ack wait began.
     pub time: i64,
     /// The message is queued for redelivery.
     pub queued: bool,
+    /// No client has got its last delivery, so that one does not count.
+    pub is_untaken: bool,
     /// Changed by [`Pending::hold`] only.
     pub held: Held,
     /// Its key's index, with limits per key.
@@ -74,10 +78,25 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// The time that stands for [`Entry::is_untaken`] in files and logs, like [`Held::stored_time`].
+    pub(super) const UNTAKEN_TIME: i64 = 2_000_000_000;
+
     /// A message that was delivered now.
     pub fn new(seq: u64, consumer_seq: u64, time: i64) -> Self {
-        let (queued, held, done) = (false, Held::No, false);
-        Self { seq, consumer_seq, time, queued, held, key: NO_KEY, time_digest: 0, done }
+        let (queued, is_untaken, held, done) = (false, false, Held::No, false);
+        let last_sent = consumer_seq as u32;
+        Self {
+            seq,
+            consumer_seq,
+            last_sent,
+            time,
+            queued,
+            is_untaken,
+            held,
+            key: NO_KEY,
+            time_digest: 0,
+            done,
+        }
     }
 
     /// Notes when the message was stored.

@@ -76,6 +76,12 @@ impl Core {
         }
     }
 
+    /// Queues a message whose last delivery has reached no client. The next one takes its number.
+    pub(super) fn queue_untaken(&mut self, seq: u64) {
+        self.pending.get_mut(seq).into_iter().for_each(|entry| entry.is_untaken = true);
+        self.queue(seq);
+    }
+
     /// Takes a message that is no longer marked as queued out of the queue, if that is cheap.
     pub(super) fn unqueue(&mut self, seq: u64) {
         if self.again.len() <= SHORT_QUEUE {
@@ -93,8 +99,9 @@ impl Core {
     /// How often a message was delivered. The stored count of an exhausted one may be one too high.
     pub(super) fn deliveries(&self, seq: u64) -> u64 {
         let counted = self.redelivered.get(&seq).copied().unwrap_or(0).saturating_add(1);
-        match u64::try_from(self.config.max_deliver) {
-            Ok(most @ 1..) if self.pending.get(seq).is_none() => counted.min(most),
+        match (self.pending.get(seq), u64::try_from(self.config.max_deliver)) {
+            (Some(entry), _) => counted - u64::from(entry.is_untaken),
+            (None, Ok(most @ 1..)) => counted.min(most),
             _ => counted,
         }
     }
