@@ -79,21 +79,22 @@ pub(super) struct Ended {
     sub: Arc<Subscription>,
     /// The subscription's account, if the message reached it through an import.
     importer: Option<Arc<Account>>,
-    /// The reply subjects of the deliveries that it was refused.
-    refused: Vec<Box<[u8]>>,
+    /// The reply subjects of the deliveries that go back to their consumers.
+    untaken: Vec<Box<[u8]>>,
 }
 
 impl Ended {
     pub(super) fn new(endpoint: &Arc<Endpoint>, sub: &Arc<Subscription>, target: &Target) -> Self {
         let importer = target.import.as_ref().and_then(|import| import.account.upgrade());
-        Self { endpoint: endpoint.clone(), sub: sub.clone(), importer, refused: Vec::new() }
+        Self { endpoint: endpoint.clone(), sub: sub.clone(), importer, untaken: Vec::new() }
     }
 
-    /// Notes in `all` that this subscription was refused the delivery with the reply subject `ack`.
-    pub(super) fn note_refused(self, ack: &[u8], all: &mut Vec<Self>) {
+    /// Notes in `all` that this subscription was refused, and the delivery to give back, if any.
+    pub(super) fn note_refused(self, ack: Option<&[u8]>, all: &mut Vec<Self>) {
+        let ack = ack.map(Box::from);
         match all.last_mut().filter(|last| Arc::ptr_eq(&last.sub, &self.sub)) {
-            Some(last) => last.refused.push(ack.into()),
-            None => all.push(Self { refused: vec![ack.into()], ..self }),
+            Some(last) => last.untaken.extend(ack),
+            None => all.push(Self { untaken: Vec::from_iter(ack), ..self }),
         }
     }
 }
@@ -165,6 +166,8 @@ pub struct Batch {
     pub(super) control: Vec<u8>,
     out: Output,
     ended: Vec<Ended>,
+    /// Whether a member of a queue group was picked since this was cleared.
+    has_picked: bool,
     /// Subscriptions that the publisher added or removed since its last message.
     changes: Vec<Change>,
     pub(super) in_msgs: u64,
@@ -244,6 +247,7 @@ impl Batch {
             control: Vec::new(),
             out: Output::with_capacity(2 * INPUT_PER_FLUSH),
             ended: Vec::new(),
+            has_picked: false,
             changes: Vec::new(),
             in_msgs: 0,
             in_bytes: 0,
@@ -602,6 +606,7 @@ impl Batch {
                     }
                     let target = member | MEMBER | run.marks;
                     touched.notes.push(Note { first, count: 1, result: run.result, target });
+                    self.has_picked = true;
                     break;
                 }
             }
@@ -645,12 +650,15 @@ fn deliverable(
     let echo = endpoint.id != publisher || flags & flag::NO_ECHO == 0;
     let permitted =
         || flags & flag::DENY_FILTER == 0 || !endpoint.delivery_denied(subject, sub.listed_queue());
-    echo && flags & flag::UNWRITABLE == 0
+    let takes_it = echo
+        && flags & flag::UNWRITABLE == 0
         && endpoint.closing().is_none()
-        && (!sub.is_closed() || sub.is_refused())
+        && !sub.is_closed()
         && !sub.exhausted()
         && !endpoint.skips_messages()
-        && permitted()
+        && permitted();
+    // A refused member gives a delivery back to its consumer.
+    takes_it || sub.is_refused()
 }
 
 /// Admits a message that only `allow_responses` can allow. It takes the paths of its request.

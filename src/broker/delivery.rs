@@ -193,8 +193,13 @@ impl<'a> Delivery<'a> {
                         if !self.make_room(out) {
                             return;
                         }
-                        if self.is_granted(message, deliver_as, sub, target, sub.subject())
-                            && self.careful(message, deliver_as, sub)
+                        if self.is_granted(
+                            message,
+                            deliver_as,
+                            sub,
+                            (target, result),
+                            sub.subject(),
+                        ) && self.careful(message, deliver_as, sub)
                             && self.admit(sub, target, 1) == 1
                         {
                             let from = out.bytes.len();
@@ -532,7 +537,7 @@ impl<'a> Delivery<'a> {
                     return;
                 }
                 let to = if result.has_path { mark::PATH } else { sub.subject() };
-                let gets_it = self.is_granted(message, Some(subject), sub, target, to)
+                let gets_it = self.is_granted(message, Some(subject), sub, (target, result), to)
                     && (picked
                         || self.careful(message, Some(subject), sub)
                             && self.admit(sub, target, 1) == 1);
@@ -556,7 +561,7 @@ impl<'a> Delivery<'a> {
         let sub = &target.subs[0];
         let message = &self.messages[note.first as usize];
         let (from, deliver_as) = (out.bytes.len(), note.delivers_as(result, target));
-        if !self.is_granted(message, deliver_as, sub, target, sub.subject()) {
+        if !self.is_granted(message, deliver_as, sub, (target, result), sub.subject()) {
             return;
         }
         self.one_unmarked(out, message, deliver_as, sub);
@@ -659,7 +664,7 @@ impl<'a> Delivery<'a> {
         message: &Message,
         deliver_as: Option<&[u8]>,
         sub: &Arc<Subscription>,
-        target: &Target,
+        (target, result): (&Target, &Matched),
         to: &[u8],
     ) -> bool {
         if self.flags & flag::GRANTS == 0 {
@@ -675,7 +680,13 @@ impl<'a> Delivery<'a> {
             return true;
         }
         sub.refuse();
-        Ended::new(self.endpoint, sub, target).note_refused(ack, self.ended);
+        // Outside of queue groups, another subscriber of the deliver subject gets the same delivery.
+        let takes_it =
+            |other: &Arc<Subscription>| !other.is_closed() && other.subject() == sub.subject();
+        let is_taken =
+            sub.queue().is_empty() && result.targets.iter().flat_map(|it| &it.subs).any(takes_it);
+        let untaken = (!is_taken).then_some(ack);
+        Ended::new(self.endpoint, sub, target).note_refused(untaken, self.ended);
         false
     }
 

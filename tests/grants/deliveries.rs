@@ -161,6 +161,8 @@ fn strand_readers(server: &Server, admin: &mut Client, place: impl Fn(&mut Clien
     });
     replace_users(server, &WORKER, &FORMER_WORKER);
     // A client with a new token subscribes again, and its old pull still waits.
+    clients[1].0.send(format!("UNSUB {}\r\n", clients[1].1));
+    clients[1].0.flush();
     let mut returned = server.client("u");
     let sid = returned.subscribe(SHARED[1].1);
     returned.flush();

@@ -157,18 +157,15 @@ impl Batch {
             buffer.shrink_to(KEEP);
         }
         self.stamp += 1;
-        for Ended { endpoint, sub, importer, refused } in self.ended.drain(..) {
+        for Ended { endpoint, sub, importer, untaken } in self.ended.drain(..) {
             let (account, owner) =
                 (importer.as_ref().unwrap_or(by.scope.account), endpoint.owner());
-            if refused.is_empty() {
-                owner.inspect(|owner| owner.sub_exhausted(account, &sub));
-            } else {
+            if sub.is_refused() {
                 owner.inspect(|owner| owner.sub_refused(&sub));
-                untaken::end_refused(
-                    by.hub,
-                    (sub, account.clone()),
-                    (refused, by.scope.account.clone()),
-                );
+                let given_back = (untaken, by.scope.account.clone());
+                untaken::end_refused(by.hub, endpoint.clone(), (sub, account.clone()), given_back);
+            } else {
+                owner.inspect(|owner| owner.sub_exhausted(account, &sub));
             }
         }
     }

@@ -17,10 +17,11 @@ use crate::broker::acknowledger::narrow;
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
 use crate::broker::endpoint::Postponed;
-use crate::broker::matched::Verdict;
+use crate::broker::matched::{Matched, Verdict};
 use crate::broker::posts::{Dropped, Envelope, Item, Posts, Provenance};
 use crate::broker::return_path::{SERVICES, answer_targets};
 use crate::broker::{Account, Endpoint, Hub, Kind, Workspace, untaken};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -232,15 +233,6 @@ impl Batch {
                     self.trace(&by, &publication, result, &posts.buffer, trace);
                     continue;
                 }
-                // The subscriber has gone while a consumer's delivery waited for its commit.
-                if result.targets.is_empty()
-                    && result.members.is_empty()
-                    && parts.reply.starts_with(b"$JS.ACK.")
-                    && relayed.is_empty()
-                    && !account.has_interest(parts.to)
-                {
-                    untaken::give_back(account, parts.reply, &mut self.posts);
-                }
                 let marks = match parts.subject == parts.to {
                     true => (0, 0),
                     false => (OWN_SUBJECT, parts.to.len() as u32),
@@ -252,7 +244,13 @@ impl Batch {
                     self.end_run();
                 }
                 ((self.marks, self.to_len), last) = (marks, parts.subject);
-                self.deliver(&by, &publication, result);
+                match result.targets.is_empty()
+                    && relayed.is_empty()
+                    && parts.reply.starts_with(b"$JS.ACK.")
+                {
+                    true => self.deliver_or_give_back(&by, parts.to, &publication, &result),
+                    false => self.deliver(&by, &publication, result),
+                }
                 if self.has_many_deliveries() {
                     self.flush_messages(&by, &posts.buffer);
                 }
@@ -269,6 +267,28 @@ impl Batch {
             if chain.turn.is_long() || chain.congested.is_some() {
                 chain.account = Some(account.clone());
             }
+        }
+    }
+
+    /// Passes a consumer's delivery to a queue group, or gives it back if its subscribers have gone since
+    /// the consumer looked. One that a remaining subscriber does not take would come again without end.
+    fn deliver_or_give_back(
+        &mut self,
+        by: &Publisher<'_>,
+        to: &[u8],
+        delivery: &Publication<'_>,
+        result: &Rc<Matched>,
+    ) {
+        self.end_run();
+        self.has_picked = false;
+        self.deliver(by, delivery, result.clone());
+        self.end_run();
+        let have_gone = || match &result.members[..] {
+            [] => !by.scope.account.has_interest(to),
+            members => members.iter().all(|member| member.subs[0].is_closed()),
+        };
+        if !self.has_picked && have_gone() {
+            untaken::give_back(by.scope.account, delivery.reply, &mut self.posts);
         }
     }
 }

@@ -201,7 +201,10 @@ pub fn acknowledge(
         let found = to.and_then(|(stream, name, _)| {
             let stream = account.stream(std::str::from_utf8(stream).ok()?).ok()?;
             let consumer = stream.consumer(std::str::from_utf8(name).ok()?).ok()?;
-            consumer.acknowledges().then_some((stream, consumer))
+            // A consumer without acks takes nothing back, but may have another reader by now.
+            let is_untaken =
+                || arrivals.iter().all(|it| it.payload == ack::UNTAKEN && it.reply.is_empty());
+            (consumer.acknowledges() || is_untaken()).then_some((stream, consumer))
         });
         match found {
             Some((stream, consumer)) => {
