@@ -107,6 +107,7 @@ pub fn scenarios() -> Vec<Scenario> {
         (true, "rate-10", "10,000 messages a second, 10 follow, 128 B", follow(10, Some(10_000))),
         (true, "kv-put-64", "KV put, 64 in flight, 128 B", Load::Put { in_flight: 64 }),
         (true, "kv-get-64", "KV get, 64 in flight, 128 B", Load::Get { in_flight: 64 }),
+        (false, "kv-get-1", "KV get, 1 in flight, 128 B", Load::Get { in_flight: 1 }),
         (
             false,
             "restart",
