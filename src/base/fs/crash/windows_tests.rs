@@ -14,6 +14,7 @@ const READ: OpenMode = OpenMode {
     append: false,
     pinned: false,
     direct: false,
+    behind: false,
     mode: 0,
 };
 const CREATE: OpenMode = OpenMode { write: true, create: true, ..READ };
