@@ -9,7 +9,11 @@ use crate::conf::{Map, ValueKind};
 /// a reload those that are new. Each function returns its texts, or none.
 const CAUTIONS: &[fn(&Options) -> Vec<String>] = &[
     |options| options.noted.clone(),
-    |options| Vec::from_iter(options.open_by_mistake()),
+    // With `warn`, the last entry tells the same, and the place.
+    |options| {
+        let is_told = options.guards_only_warn && options.void_login().is_some();
+        Vec::from_iter(options.open_by_mistake().filter(|_| !is_told))
+    },
     wildcard_origins,
     closed_profiler,
     Options::doubtful_token_rules,
@@ -84,7 +88,8 @@ impl Options {
         let only_warns = self.guards_only_warn && self.empty_files.is_empty();
         let problem = match self.open_by_mistake() {
             Some(problem) if running.authenticates() && !only_warns => {
-                format!("{problem}: name a user, or remove it if that is meant")
+                let advised = format!("{problem}: name a user, or remove it if that is meant");
+                self.void_login().unwrap_or(advised)
             }
             _ if empty => format!("{} has no values", self.config_file),
             _ => return Ok(()),

@@ -183,10 +183,11 @@ fn a_reload_takes_no_authentication_away_by_mistake() {
     let running = load(&format!("authorization {{ {users} }}")).unwrap();
     let check = |text: &str, running: &Options| load(text).unwrap().check_reload(running);
     let refused = check("authorization { users: [] }", &running).unwrap_err().to_string();
-    assert!(
-        refused.starts_with("'authorization' names nobody: everybody may connect"),
-        "{refused}"
-    );
+    assert!(refused.contains("the list of users is empty, so everybody could"), "{refused}");
+    let refused = check("authorization { token: '' }", &running).unwrap_err().to_string();
+    assert!(refused.contains("everybody could connect: write a token"), "{refused}");
+    let warned = load("authorization { users: [] }, permission_guards: warn").unwrap().cautions();
+    assert_eq!(warned.iter().filter(|it| it.contains("everybody")).count(), 1, "{warned:?}");
     for meant in ["port: 1", &format!("accounts {{ A {{ {users} }} }}, authorization {{}}")] {
         assert_eq!(check(meant, &running), Ok(()), "{meant}");
     }

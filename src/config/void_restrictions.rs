@@ -80,14 +80,18 @@ impl VoidRestrictions {
 }
 
 impl Options {
+    /// Describes the place that should ask for a login, if nothing does.
+    pub(super) fn void_login(&self) -> Option<String> {
+        let is_open = !self.authenticates() && self.auth_hooks.clients.is_none();
+        let (place, advice) = self.void_restrictions.without_login.as_ref().filter(|_| is_open)?;
+        Some(format!(
+            "{place}, so everybody could connect: {advice}, or remove it if that is meant"
+        ))
+    }
+
     /// Describes the restrictions that restrict nothing.
     pub(super) fn void_restrictions(&self) -> Vec<String> {
-        let VoidRestrictions { certain, without_login } = &self.void_restrictions;
-        let is_open = !self.authenticates() && self.auth_hooks.clients.is_none();
-        let open = without_login.iter().filter(|_| is_open).map(|(place, advice)| {
-            format!("{place}, so everybody could connect: {advice}, or remove it if that is meant")
-        });
-        open.chain(certain.iter().cloned()).collect()
+        self.void_login().into_iter().chain(self.void_restrictions.certain.clone()).collect()
     }
 
     /// Refuses such restrictions, unless guards only warn.
