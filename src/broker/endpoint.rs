@@ -212,7 +212,7 @@ impl Drop for Postponed {
 
 /// Stands for work on the disk that an endpoint's reader should not run ahead of.
 #[derive(Debug)]
-pub(super) struct AwaitsDisk(Arc<Endpoint>);
+pub(crate) struct AwaitsDisk(Arc<Endpoint>);
 
 impl Drop for AwaitsDisk {
     fn drop(&mut self) {
@@ -517,7 +517,7 @@ impl Endpoint {
     }
 
     /// Makes the reader wait for work on the disk; that of another server only briefly.
-    pub(super) fn await_disk(self: &Arc<Self>) -> AwaitsDisk {
+    pub(crate) fn await_disk(self: &Arc<Self>) -> AwaitsDisk {
         self.awaits_disk.fetch_add(1, Ordering::AcqRel);
         AwaitsDisk(self.clone())
     }

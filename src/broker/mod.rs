@@ -77,6 +77,7 @@ pub use account::{Account, Assets, Keeper};
 pub use account_limits::{AccountLimits, Connections};
 pub use acknowledger::Acknowledger;
 pub use batch::{Batch, Publication};
+pub(crate) use endpoint::AwaitsDisk;
 pub use endpoint::{CloseReason, Endpoint};
 pub use hub::Hub;
 pub use kind::Kind;

@@ -18,6 +18,7 @@ mod doubts;
 mod exports;
 mod fairness;
 mod files;
+mod floods;
 mod harmless;
 mod identity;
 mod imports;

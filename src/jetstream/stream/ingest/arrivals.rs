@@ -5,7 +5,7 @@ use super::inbox::{self, OfferResult, QueueLimits, Queued};
 use super::{DiskWait, HOLD, Incoming, answers};
 use crate::base::disk::DiskUse;
 use crate::broker::batch::Publisher;
-use crate::broker::{Acknowledger, Arrival, Hears, Post, Posts, Service};
+use crate::broker::{Acknowledger, Arrival, Endpoint, Hears, Post, Posts, Service};
 use crate::jetstream::common::overhead::Kind;
 use crate::jetstream::common::policy::Policy;
 use crate::jetstream::errors::{self, ApiError};
@@ -37,8 +37,8 @@ impl Service for Stream {
         let arrivals = accepted.as_deref().unwrap_or(arrivals);
         match posts.trace() {
             _ if arrivals.is_empty() => {}
-            None => self.receive(arrivals, posts),
-            Some(trace) => self.take_traced(arrivals, &trace, posts),
+            None => self.receive(arrivals, by.connection(), posts),
+            Some(trace) => self.take_traced(arrivals, by.connection(), &trace, posts),
         }
     }
 
@@ -95,7 +95,12 @@ impl Stream {
     }
 
     /// Ingests messages, or queues them for the thread that is already ingesting.
-    pub(super) fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
+    pub(super) fn receive(
+        self: Arc<Self>,
+        arrivals: &[Arrival<'_>],
+        from: Option<&Arc<Endpoint>>,
+        posts: &mut Posts,
+    ) {
         let is_full = || self.account.upgrade().is_some_and(|account| account.is_parking_full());
         if self.syncs.get().is_some() && (self.ctx.is_disk_stalled() || is_full()) {
             return self.refuse_full(arrivals, posts);
@@ -111,7 +116,7 @@ impl Stream {
             account = self.account.upgrade();
             account.as_ref().map(|account| self.queue_limits(account))
         };
-        match self.inbox.offer(arrivals, limits, self.ctx.hub.env.clock()) {
+        match self.inbox.offer(arrivals, from, limits, self.ctx.hub.env.clock()) {
             OfferResult::Begin => {}
             OfferResult::Left => return,
             OfferResult::Full(left) => return self.refuse_full(&arrivals[left..], posts),

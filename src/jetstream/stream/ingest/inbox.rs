@@ -1,12 +1,14 @@
 //! Messages that wait while another thread works on their stream.
 //!
 //! Only one thread at a time ingests into a stream. A connection's thread stores its messages
-//! itself if the stream is idle. Otherwise it leaves copies here and returns to its connection.
+//! itself if the stream is idle. Otherwise it leaves copies here and returns to its connection,
+//! whose reading pauses while many wait.
 
 use super::Incoming;
+use crate::base::limits::PARKED_AHEAD;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
-use crate::broker::Arrival;
+use crate::broker::{Arrival, AwaitsDisk, Endpoint};
 use crate::jetstream::common::account::AccountContext;
 use crate::jetstream::common::overhead::{Charge, Kind, Overhead};
 use std::ops::Deref;
@@ -87,6 +89,8 @@ pub struct Queued {
     charge: Option<Charge>,
     /// When the first one arrived.
     pub arrived: Mono,
+    /// The connections that are not read until these messages are stored.
+    paused: Vec<AwaitsDisk>,
 }
 
 impl Queued {
@@ -162,10 +166,13 @@ impl Default for Inbox {
 }
 
 impl Inbox {
-    /// Makes the caller the ingesting thread, or else queues the messages within `limits`.
+    /// Makes the caller the ingesting thread, or else queues the messages within `limits`. A long
+    /// queue pauses the connection that they are `from`, as its messages without a reply subject
+    /// would be lost unnoticed at the limits.
     pub fn offer(
         &self,
         arrivals: &[Arrival<'_>],
+        from: Option<&Arc<Endpoint>>,
         limits: impl FnOnce() -> Option<QueueLimits>,
         clock: &Clock,
     ) -> OfferResult {
@@ -174,11 +181,15 @@ impl Inbox {
             waiting.is_busy = true;
             return OfferResult::Begin;
         }
-        if waiting.buffered.is_empty() {
-            waiting.buffered.arrived = clock.now();
+        let queue = &mut waiting.buffered;
+        if queue.is_empty() {
+            queue.arrived = clock.now();
+        }
+        if queue.bytes() + queue.len() * Queued::OVERHEAD >= PARKED_AHEAD {
+            queue.paused.extend(from.map(Endpoint::await_disk));
         }
         let messages = arrivals.iter().map(Incoming::new);
-        match limits().map_or(0, |limits| waiting.buffered.add(messages, &limits)) {
+        match limits().map_or(0, |limits| queue.add(messages, &limits)) {
             added if added < arrivals.len() => OfferResult::Full(added),
             _ => OfferResult::Left,
         }
@@ -203,7 +214,12 @@ impl Inbox {
 
     /// Releases the stream after the ingesting thread has failed, even if messages are queued.
     pub fn give_up(&self) {
-        self.0.lock().is_busy = false;
+        let mut waiting = self.0.lock();
+        waiting.is_busy = false;
+        let paused = std::mem::take(&mut waiting.buffered.paused);
+        // Dropping the last reference to a connection takes locks.
+        drop(waiting);
+        drop(paused);
     }
 }
 

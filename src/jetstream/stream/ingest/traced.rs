@@ -5,7 +5,7 @@ use super::directives::{self, Directives, given, sequence};
 use super::{Incoming, Turn};
 use crate::base::text::quote;
 use crate::broker::trace::{Stored, Trace};
-use crate::broker::{Arrival, Posts};
+use crate::broker::{Arrival, Endpoint, Posts};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::{Stream, retention};
 use crate::wire::headers;
@@ -17,6 +17,7 @@ impl Stream {
     pub(super) fn take_traced(
         self: Arc<Self>,
         arrivals: &[Arrival<'_>],
+        from: Option<&Arc<Endpoint>>,
         trace: &Trace,
         posts: &mut Posts,
     ) {
@@ -30,7 +31,7 @@ impl Stream {
             // Later deliveries of the stored message are not part of this trace.
             let mut headers = arrival.headers.to_vec();
             headers::replace(&mut headers, headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
-            self.clone().receive(&[Arrival { headers: &headers, ..*arrival }], posts);
+            self.clone().receive(&[Arrival { headers: &headers, ..*arrival }], from, posts);
         }
     }
 }

@@ -489,6 +489,8 @@ impl StreamStore for FileStore {
             }
             store.write_state()
         });
+        // After a failure writes may be left, which must not reach the files once they are open again.
+        _ = self.write_behind().write_queued();
         self.disk.cut_unsynced();
         self.folder.leave();
         self.closed = true;
