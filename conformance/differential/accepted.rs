@@ -39,6 +39,7 @@ pub(crate) const ACCEPTED: &[Accepted] = &[
     row("secrets-in-errors", "", "parse \"nats://a:b@", "parse \"nats://xxxxx@"),
     row("open-by-mistake", "", "is valid", "names nobody"),
     row("open-by-mistake", "reload::", "Reloaded server", "or remove it if that is meant"),
+    row("open-by-mistake", "reload::", "Reloaded server", "Nobody has to authenticate any more"),
     row("quoted-values", "", "is string, not int64", "exit 0"),
     row("quoted-values", "", "is string, not bool", "exit 0"),
     row("quoted-values", "", "Expected a parseable size", "exit 0"),
