@@ -1,6 +1,6 @@
 //! Faults of a disk, most of which a server does not outlast yet (docs/known-issues.md).
 
-use super::{SETTLE, leader, start, with_cluster};
+use super::{SETTLE, leader, start, start_syncing, with_cluster};
 use nats_server::base::fs::{Fault, Fs};
 use nats_server::base::sim::Death;
 use nats_testkit::nats;
@@ -45,15 +45,30 @@ fn an_error_of_the_shared_log_ends_by_itself() {
     });
 }
 
-#[test]
-#[should_panic(expected = "no PONG")]
-fn known_issue_a_connection_waits_with_its_own_message() {
-    with_cluster(async |cluster| {
+/// Publishes to a stream whose disk stalls, and expects that the same connection goes on.
+fn assert_pong_after_a_publish(setting: &'static str) {
+    with_cluster(async move |cluster| {
+        for server in &mut cluster.servers {
+            server.0.die(Death::Kill);
+            *server = start_syncing(server.0.host().start(), setting).await;
+        }
+        cluster.world.sleep(2 * SETTLE).await;
         let at = leader(&cluster.create(1).await);
         cluster.servers[at].0.host().stall_disk(10 * SETTLE);
         let texts = ["CONNECT {}\r\nPUB S r 0\r\n\r\n", "PING\r\n"].map(str::to_owned);
         assert!(cluster.exchange_paced(at, 4222, &texts).await.contains("PONG"), "no PONG");
     });
+}
+
+#[test]
+fn a_connection_does_not_wait_with_its_own_message() {
+    assert_pong_after_a_publish("");
+}
+
+#[test]
+#[should_panic(expected = "no PONG")]
+fn known_issue_a_connection_waits_with_a_message_that_is_acknowledged_early() {
+    assert_pong_after_a_publish("sync_interval: 2m");
 }
 
 #[test]

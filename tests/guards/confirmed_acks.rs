@@ -61,6 +61,23 @@ fn upstream_has_them_and_all_messages_after_a_kill() {
     }
 }
 
+/// Upstream's server reads no journal.
+#[test]
+#[should_panic(expected = "the state file lacks the acks")]
+fn known_issue_a_kill_leaves_the_acks_of_a_large_state_in_its_journal() {
+    let mut server = Server::start(JETSTREAM);
+    let mut client = Client::connect(server.port, &json!({}));
+    let acks = deliver(&mut client, PENDING);
+    let path = server.store().join("jetstream/$G/streams/S/obs/c/o.dat");
+    let state_file = || std::fs::read(&path).unwrap();
+    acks[..2].iter().for_each(|ack| _ = client.request(ack, "", "+ACK"));
+    eventually("the deliveries are folded", || (state_file().len() > PENDING).then_some(()));
+    let before = state_file();
+    client.request(&acks[10], "", "+ACK");
+    kill(&mut server);
+    assert!(state_file() != before, "the state file lacks the acks");
+}
+
 #[test]
 fn the_log_restores_a_state_file_that_was_overwritten_in_part() {
     let mut server = Server::start(JETSTREAM);
