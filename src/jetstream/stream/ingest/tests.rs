@@ -184,7 +184,7 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
     ] {
         for operation in 1.. {
             let bench = Bench::new(CrashFs::default(), false);
-            create_stream(&bench.account, config.clone(), false).unwrap();
+            let stream = create_stream(&bench.account, config.clone(), false).unwrap();
             (1..=4).for_each(|key| bench.publish(&format!("k.{key}"), "", b"old"));
             bench.fs.fail_at(operation, Fault::Freeze);
             for key in 1..=4 {
@@ -194,6 +194,10 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
                     "NATS/1.0\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {key}\r\n{rollup}{commit}\r\n"
                 );
                 bench.publish_with(&format!("k.{key}"), reply, &headers, &vec![0; 300_000]);
+            }
+            // Another thread stores rollups.
+            while stream.inbox.is_busy() {
+                tokio::task::yield_now().await;
             }
             let state = Bench::new(bench.fs.kill(), false).account.stream("S").unwrap().state();
             assert!(state.messages >= 4 && [4, 8].contains(&state.last_seq), "{state:?}");
