@@ -43,6 +43,7 @@ impl Backup {
         for chunk in &self.chunks {
             client.request(subject, "", chunk, 3 * SECOND).await?;
         }
-        client.request_json(subject, "", b"", 10 * SECOND).await.map(drop)
+        // This answer waits until a majority has the messages.
+        client.request_json(subject, "", b"", 60 * SECOND).await.map(drop)
     }
 }

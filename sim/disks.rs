@@ -9,7 +9,8 @@ use crate::run::MAJORITY_MAX;
 use crate::workloads::User;
 use nats_server::base::fs::Fs;
 use nats_server::base::sim::Death;
-use serde_json::json;
+use nats_server::store::file::record::{HEADER_LEN, Record};
+use serde_json::{Value, json};
 use std::path::Path;
 use std::rc::Rc;
 
@@ -26,7 +27,7 @@ pub async fn fill(sim: &Rc<Sim>, node: &Node, over: impl Future<Output = ()>) ->
     let is_greedy = sim.one_in(3);
     if is_greedy {
         node.may_doubt.set(true);
-        node.may_set_aside.set(true);
+        node.had_bad_disk.set(true);
     }
     node.host.fill_disk(*sim.pick(&[0, 0, 50_000, 2_000_000]), is_greedy);
     if sim.one_in(2) {
@@ -43,7 +44,7 @@ pub async fn fill(sim: &Rc<Sim>, node: &Node, over: impl Future<Output = ()>) ->
     Ok(())
 }
 
-/// Flips a bit in one of the files that have a checksum, or a copy with one; or cuts or removes one.
+/// Flips a bit in one of the files that have a checksum, or a copy with one; or cuts one, or removes some.
 pub fn damage(sim: &Sim, node: &Node) {
     let disk = node.host.disk();
     let mut files = disk.files();
@@ -56,6 +57,9 @@ pub fn damage(sim: &Sim, node: &Node) {
             && (is_checked
                 || [
                     "index.db",
+                    "lengths.db",
+                    "damaged.idx",
+                    "catchup.idx",
                     "mark.idx",
                     "trust.idx",
                     "tav.idx",
@@ -69,28 +73,76 @@ pub fn damage(sim: &Sim, node: &Node) {
         return;
     }
     let (path, content) = sim.pick(&files);
-    // A server does not start without any segment of its shared log (docs/known-issues.md).
-    let is_segment = |path: &Path| {
-        name(path).ends_with(".wal") && path.parent().is_some_and(|it| it.ends_with("_wal_"))
-    };
-    let is_only_segment =
-        is_segment(path) && files.iter().filter(|it| is_segment(&it.0)).count() == 1;
-    match sim.world.below(3) {
-        1 if !is_only_segment => {
-            sim.note(format_args!("{} is missing", path.display()));
-            disk.remove_file(path).expect("it is there");
+    node.had_bad_disk.set(true);
+    match sim.world.below(4) {
+        kind @ (1 | 3) => {
+            // One file, or all blocks of its stream, or all segments of the log.
+            let is_alike =
+                |it: &Path| it.parent() == path.parent() && it.extension() == path.extension();
+            for (gone, _) in files.iter().filter(|it| it.0 == *path || kind == 3 && is_alike(&it.0))
+            {
+                sim.note(format_args!("{} is missing", gone.display()));
+                disk.remove_file(gone).expect("it is there");
+            }
         }
-        1 | 2 => {
+        2 => {
             let len = sim.world.below(content.len() as u64);
             sim.note(format_args!("{} is cut to {len} bytes", path.display()));
             disk.truncate(path, len).expect("it is there");
         }
         _ => {
-            let bit = sim.world.below(8 * content.len() as u64);
+            let bit = bit_in_record(sim, content, |_| true).filter(|_| sim.one_in(2));
+            let bit = bit.unwrap_or_else(|| sim.world.below(8 * content.len() as u64));
             sim.note(format_args!("bit {bit} of {} flips", path.display()));
             disk.flip_bit(path, bit).expect("the file has that bit");
         }
     }
+}
+
+/// A bit in one of the records of a plain block whose sequence `is_meant`. Every other one is in the length of
+/// the subject or the headers, which the record's hash leaves out.
+fn bit_in_record(sim: &Sim, block: &[u8], is_meant: impl Fn(u64) -> bool) -> Option<u64> {
+    let (mut records, mut at) = (Vec::new(), 0);
+    while let Ok(record) = Record::decode_unverified(&block[at..]) {
+        records.extend(is_meant(record.seq).then_some((at, record)));
+        at += record.len;
+    }
+    let (at, record) = (!records.is_empty()).then(|| sim.pick(&records))?;
+    let byte = match sim.one_in(2) {
+        true => sim.world.below(record.len as u64) as usize,
+        false if record.headers.is_empty() => HEADER_LEN - 2,
+        false => HEADER_LEN + record.subject.len(),
+    };
+    Some(8 * (at + byte) as u64 + sim.world.below(8))
+}
+
+/// All servers return with flipped bits in the blocks of their replicas, each in other messages. Nothing is lost.
+pub async fn damage_all_replicas(sim: &Rc<Sim>) -> Checked {
+    sim.world.count("drill: damaged replicas");
+    sim.replicas_may_differ.set(true);
+    for node in &sim.nodes {
+        if sim.one_in(2) {
+            node.stop(sim, false).await?;
+        }
+        node.process().die(Death::Kill);
+    }
+    for (node, own) in sim.nodes.iter().zip(0..) {
+        let disk = node.host.disk();
+        for (path, content) in disk.files() {
+            let meta = path.ancestors().nth(2).and_then(|it| disk.read(&it.join("meta.inf")).ok());
+            let config: Option<Value> = meta.and_then(|it| serde_json::from_slice(&it).ok());
+            let is_replica = config.is_some_and(|it| it["num_replicas"].as_u64() > Some(1));
+            let is_block = is_replica && path.extension().is_some_and(|it| it == "blk");
+            let is_own = |seq| seq % sim.nodes.len() as u64 == own;
+            for _ in 0..if is_block { 1 + sim.world.below(3) } else { 0 } {
+                let Some(bit) = bit_in_record(sim, &content, is_own) else { break };
+                sim.note(format_args!("{}: bit {bit} of {} flips", node.name(), path.display()));
+                disk.flip_bit(&path, bit).expect("the file has that bit");
+            }
+        }
+    }
+    sim.nodes.iter().for_each(|node| node.start(sim));
+    sim.within(PATIENCE, "unhealthy", async || sim.health().await).await
 }
 
 /// Any servers of an idle cluster lose power. Nothing is lost, and all but one serve.
@@ -127,7 +179,6 @@ pub async fn blackout(sim: &Rc<Sim>) -> Checked {
     sim.sleep(2 * sim.plan.sync_interval.unwrap_or_default() + sim.up_to(5 * SECOND)).await;
     for node in &sim.nodes {
         node.process().die(Death::PowerCut);
-        node.may_set_aside.set(true);
     }
     for family in sim.families() {
         family.ledger.borrow_mut().forget();

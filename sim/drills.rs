@@ -29,6 +29,7 @@ pub async fn before_verifying(sim: &Rc<Sim>) -> Checked {
         Some(Drill::StaleReplica) => stale_replica(sim).await,
         Some(Drill::MissedDeletion) => missed_deletion(sim).await,
         Some(Drill::DamagedMinority) => damaged_minority(sim).await,
+        Some(Drill::DamagedReplicas) => disks::damage_all_replicas(sim).await,
         Some(Drill::Blackout) => disks::blackout(sim).await,
         Some(Drill::PowerCutAtRest) => disks::power_cut_at_rest(sim).await,
         _ => Ok(()),
@@ -224,7 +225,7 @@ async fn damaged_minority(sim: &Rc<Sim>) -> Checked {
             node.stop(sim, false).await?;
         }
         node.process().die(Death::Kill);
-        node.may_set_aside.set(true);
+        node.had_bad_disk.set(true);
         let disk = node.host.disk();
         for (path, content) in disk.files() {
             if !content.is_empty() && sim.one_in(2) {

@@ -98,7 +98,10 @@ impl Family {
         match shape {
             Shape::WorkQueue | Shape::SourcedQueue => origin["retention"] = json!("workqueue"),
             Shape::Interest => origin["retention"] = json!("interest"),
-            Shape::KeyValue => origin["max_msgs_per_subject"] = json!(1),
+            Shape::KeyValue => {
+                origin["max_msgs_per_subject"] = json!(1);
+                origin["allow_direct"] = json!(true);
+            }
             Shape::Log | Shape::Mirrored | Shape::Sourced | Shape::SourcingQueue => {}
         }
         let copy = match shape {

@@ -220,21 +220,7 @@ impl Injection {
                 node.host.stall_disk(self.time);
                 sim.sleep(self.time).await;
             }
-            Fault::FullDisk => {
-                // JetStream may stop at any moment, and streams may be placed on the server meanwhile.
-                let lose = async {
-                    while sim.loses_data(fault) {
-                        sim.lose_data_of(node);
-                        sim.sleep(TICK).await;
-                    }
-                    std::future::pending().await
-                };
-                tokio::select! {
-                    biased;
-                    never = lose => never,
-                    outcome = disks::fill(sim, node, self.last()) => outcome?,
-                }
-            }
+            Fault::FullDisk => self.losing_data(fault, disks::fill(sim, node, self.last())).await?,
             Fault::Reset => sim.world.reset_connections(&node.host),
             Fault::ClockStep => {
                 let max_ns = sim.plan.clock_step_max.as_nanos() as u64;
@@ -259,6 +245,22 @@ impl Injection {
         sim.note(format_args!("{fault:?} on {} is over", node.name()));
         node.is_faulty.set(false);
         Ok(())
+    }
+
+    /// Runs a fault in which JetStream may stop at any moment, also after streams were placed on the server.
+    async fn losing_data<T>(&self, fault: Fault, lasting: impl Future<Output = T>) -> T {
+        let lose = async {
+            while self.sim.loses_data(fault) {
+                self.sim.lose_data_of(self.node());
+                self.sim.sleep(TICK).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            never = lose => never,
+            outcome = lasting => outcome,
+        }
     }
 
     async fn hold_back(&self, fault: Fault) {
@@ -311,12 +313,14 @@ impl Injection {
             for _ in 0..=sim.world.below(3) {
                 node.host.disk().fail_at(1 + sim.world.below(100), fs::Fault::Io);
             }
-            if sim.loses_data(fault) {
-                sim.lose_data_of(node);
-            }
             node.may_doubt.set(true);
-            node.may_set_aside.set(true);
-            sim.sleep(sim.up_to(self.time)).await;
+            node.had_bad_disk.set(true);
+            let errors = sim.sleep(sim.up_to(self.time));
+            match sim.plan.sync_interval {
+                // Only then does an error of the log restart JetStream.
+                Some(_) => self.losing_data(fault, errors).await,
+                None => errors.await,
+            }
         }
         let is_power_cut = matches!(fault, Fault::PowerCut | Fault::IoErrors);
         let death = if is_power_cut { Death::PowerCut } else { Death::Kill };
@@ -332,8 +336,6 @@ impl Injection {
         process.die(death);
         if sim.loses_data(fault) {
             sim.lose_to(fault, node);
-            node.may_set_aside
-                .update(|may| may || matches!(fault, Fault::Damage | Fault::PowerCut));
         }
         match fault {
             Fault::Wipe => node.host.replace_disk(sim.plan.empty_disk()),

@@ -24,14 +24,14 @@ pub struct Node {
     pub is_faulty: Cell<bool>,
     /// A failed write may have torn the end of a log, so its vote may not count until it has recovered.
     pub may_doubt: Cell<bool>,
-    /// Its meta log may have had a gap, so it may keep streams that it does not know.
-    pub may_set_aside: Cell<bool>,
+    /// Its disk has damaged files or refused writes, so it may not know which streams were deleted.
+    pub had_bad_disk: Cell<bool>,
 }
 
 impl Node {
     pub fn new(host: Host) -> Self {
-        let (process, server, is_faulty, may_doubt, may_set_aside) = Default::default();
-        Self { host, process, server, is_faulty, may_doubt, may_set_aside }
+        let (process, server, is_faulty, may_doubt, had_bad_disk) = Default::default();
+        Self { host, process, server, is_faulty, may_doubt, had_bad_disk }
     }
 
     pub fn name(&self) -> &str {

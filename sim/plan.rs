@@ -97,6 +97,7 @@ pub enum Drill {
     StaleReplica,
     MissedDeletion,
     DamagedMinority,
+    DamagedReplicas,
     Blackout,
     PowerCutAtRest,
     Rollback,
@@ -314,6 +315,8 @@ impl Plan {
                 (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::DamagedMinority));
                 return;
             }
+            // The drill has to find the records in the files.
+            8 => (self.cipher, self.drill) = (None, Some(Drill::DamagedReplicas)),
             9 => (self.length, self.drill) = (Duration::from_secs(10), Some(Drill::MissedDeletion)),
             14 if self.servers == 3 => {
                 (self.shapes, self.changes) = (vec![Shape::Log], vec![Change::StepDown]);
@@ -358,7 +361,7 @@ impl Plan {
             Drill::Blackout => {
                 !self.in_memory && self.sync_interval.is_some_and(|it| it.as_secs() < 10)
             }
-            Drill::PowerCutAtRest => !self.in_memory,
+            Drill::PowerCutAtRest | Drill::DamagedReplicas => !self.in_memory,
             // The meta group needs a leader while two servers are of no use.
             Drill::StaleReplica | Drill::DamagedMinority => !self.in_memory && self.servers == 5,
             Drill::MissedDeletion => !self.in_memory,

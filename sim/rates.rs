@@ -95,7 +95,7 @@ impl Floods {
         Ok(self.acked.get() - before)
     }
 
-    /// Checks a cluster without faults, in which the stream keeps its leader and thus its bucket.
+    /// Checks a cluster without faults, in which only the balancer moves the stream's leader.
     pub async fn verify(&self, sim: &Rc<Sim>) -> Checked {
         let is_done = async || self.is_done.get().then_some(()).ok_or("no stream".to_owned());
         sim.within(PATIENCE, "rate does not serve", is_done).await?;
@@ -105,13 +105,16 @@ impl Floods {
         let mut client = Client::new(sim);
         client.avoids_leaf = true;
         sim.sleep(2 * SECOND).await;
-        let start = sim.now();
+        let (before, start) = (stream_info(sim, &mut client).await?, sim.now());
         let stored = self.flood_stream(sim, &mut client).await?;
         ensure!(stored > 0, "rate does not serve", "the stream took no message");
-        check_rate(sim, stored, start, "the stream")?;
+        let within_rate = check_rate(sim, stored, start, "the stream");
 
-        let info = async || Ok(client.api("STREAM.INFO.RATED", &Value::Null).await?);
-        let info = sim.within(PATIENCE, "rate does not serve", info).await?;
+        let info = stream_info(sim, &mut client).await?;
+        // Each server has a bucket of its own.
+        if info["cluster"]["leader"] == before["cluster"]["leader"] {
+            within_rate?;
+        }
         let (state, acked) = (&info["state"], self.acked.get());
         let messages = state["messages"].as_u64().unwrap_or(0);
         ensure!(messages >= acked, "lost", "{acked} were acknowledged: {state}");
@@ -119,6 +122,11 @@ impl Floods {
         ensure!(fits, "refused but stored", "{acked} were acknowledged: {state}");
         Ok(())
     }
+}
+
+async fn stream_info(sim: &Sim, client: &mut Client) -> Checked<Value> {
+    let info = async || Ok(client.api("STREAM.INFO.RATED", &Value::Null).await?);
+    sim.within(PATIENCE, "rate does not serve", info).await
 }
 
 /// Waits for the time of the next flood; false if there is none.

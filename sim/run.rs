@@ -47,6 +47,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     sim.enter(Phase::Healed);
     sim.await_rest().await?;
     check_health_under_load(sim).await?;
+    check_losses(sim)?;
     check_digests(sim)?;
     drills::before_verifying(sim).await?;
     sim.await_rest().await?;
@@ -112,6 +113,19 @@ fn check_digests(sim: &Sim) -> Checked {
         }
     }
     first.map_or(Ok(()), |text| Err(Failure { check: "digests differ", text }))
+}
+
+/// No deletion looks like a loss, wherever a kill or a power cut has interrupted it.
+fn check_losses(sim: &Sim) -> Checked {
+    const LOSSES: [&str; 3] =
+        ["the block is missing", "records are missing at the end", "is lost: its"];
+    let is_sound =
+        |name: &str| sim.nodes.iter().any(|it| it.name() == name && !it.had_bad_disk.get());
+    for LogLine { source, text, .. } in sim.world.log_after(0) {
+        let is_loss = LOSSES.iter().any(|loss| text.contains(loss));
+        ensure!(!is_loss || !is_sound(&source), "false loss", "{source}: {text}");
+    }
+    Ok(())
 }
 
 /// A route's reader that waits for the disk makes the groups of a server vote one after the other.

@@ -64,10 +64,13 @@ fn remains(sim: &Sim) -> Result<(), String> {
     let marks: Vec<_> = earlier.collect();
     for node in &sim.nodes {
         for (path, content) in node.host.disk().files() {
-            if node.may_set_aside.get() && path.iter().any(|part| part == "set_aside") {
+            if node.had_bad_disk.get() && path.iter().any(|part| part == "set_aside") {
                 continue;
             }
-            let has = |mark: &String| memchr::memmem::find(&content, mark.as_bytes()).is_some();
+            // In the copy of a damaged block, a flipped bit may have turned one mark into another.
+            let forged = usize::from(path.extension().is_some_and(|it| it == "damaged"));
+            let has =
+                |mark: &String| memchr::memmem::find_iter(&content, mark).nth(forged).is_some();
             if let Some(mark) = marks.iter().find(|mark| has(mark)) {
                 return Err(format!(
                     "{} has messages of {mark} in {}",
@@ -200,7 +203,10 @@ impl User {
                 false => Err(format!("{name} on {peers:?} has [first, last, messages] {states:?}")),
             }
         };
-        sim.within(PATIENCE, "replicas differ", agree).await?;
+        // A consumer's new leader redelivers late by the difference of the clocks, as the manual says.
+        let is_queue = stream.keeps == Keeps::Unacknowledged;
+        let patience = if is_queue { PATIENCE + sim.clock_skew() } else { PATIENCE };
+        sim.within(patience, "replicas differ", agree).await?;
         let mut first = None;
         for peer in peers.iter().filter(|_| stream.keeps != Keeps::Unacknowledged) {
             self.make_leader(stream, peer).await?;

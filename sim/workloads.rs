@@ -137,6 +137,25 @@ impl User {
         Ok(Ok(Some((seq, self.observe(stream, seq, &payload)?))))
     }
 
+    /// Gets the last message of a subject from any replica, as key-value clients do.
+    async fn get_directly(
+        &mut self,
+        stream: &Stream,
+        subject: &str,
+    ) -> Checked<Result<Option<(u64, u64)>, Refusal>> {
+        let to = format!("$JS.API.DIRECT.GET.{}.{subject}", stream.name);
+        let epoch = self.family.ledger.borrow().epoch;
+        let message = match self.client.request(&to, "", b"", 3 * SECOND).await {
+            _ if !self.family.counts(epoch) => return Ok(Err(Refusal::Unsent)),
+            Ok(message) => message,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let seq = message.headers.lines().find_map(|it| it.strip_prefix("Nats-Sequence: "));
+        let seq = seq.and_then(|seq| seq.parse().ok()).expect("a sequence");
+        self.sim.world.count("direct get");
+        Ok(Ok(Some((seq, self.observe(stream, seq, &message.body)?))))
+    }
+
     fn observe(&self, stream: &Stream, seq: u64, payload: &[u8]) -> Checked<u64> {
         let mut ledger = self.family.ledger.borrow_mut();
         let id = ledger.id_in(payload, self.sim.plan.payload_max)?;
@@ -152,7 +171,11 @@ impl User {
             let key = self.sim.world.below(KEYS);
             let known = family.ledger.borrow().last_seq_of(key);
             let request = json!({"last_by_subj": family.subject(key)});
-            if let Ok(found) = self.get(family.origin(), &request).await? {
+            let found = match self.sim.one_in(2) {
+                true => self.get_directly(family.origin(), &family.subject(key)).await?,
+                false => self.get(family.origin(), &request).await?,
+            };
+            if let Ok(found) = found {
                 let (seq, mark) = (found.map_or(0, |(seq, _)| seq), family.mark());
                 ensure!(
                     seq >= known,

@@ -18,5 +18,6 @@ mod shared_log;
 mod sim_features;
 mod sim_world;
 mod stalled_disk;
+mod store_mending;
 mod tidy;
 mod topologies;

@@ -82,6 +82,21 @@ fn a_wrong_length_costs_its_own_message() {
 }
 
 #[test]
+fn other_damage_in_its_block_does_not_hide_it() {
+    // In the third record: its payload, a length of its headers that exceeds it, and its own length.
+    for other in [HEADERS_LEN + 40, HEADERS_LEN + 2, 0] {
+        let disk = written();
+        let record_len = disk.read(Path::new(BLOCK)).unwrap().len() / 3;
+        add(open(&disk), 1);
+        for (record, at) in [(1, HEADERS_LEN), (2, other)] {
+            disk.flip_bit(Path::new(BLOCK), 8 * (record * record_len + at) as u64 + 1).unwrap();
+        }
+        disk.remove_file(Path::new("/streams/S/msgs/index.db")).unwrap();
+        assert_eq!(readable(&mut open(&disk)), [1, 4], "byte {other}");
+    }
+}
+
+#[test]
 fn later_writes_do_not_hide_it() {
     let disk = written();
     flip(&disk, HEADERS_LEN, 1);
@@ -115,4 +130,35 @@ fn a_wrong_length_of_a_subject_without_headers_is_noticed() {
     block[at] ^= 4;
     disk.write(Path::new(BLOCK), &block, 0o600).unwrap();
     assert_eq!(readable(&mut open(&disk)), [1, 2, 3]);
+}
+
+/// Stores a message that one flipped bit at `at` turns into another plausible one. Returns whether that is
+/// served, by the store that wrote it or after a restart.
+fn serves_flipped(message: NewMessage<'_>, (at, bit): (usize, u8), restarts: bool) -> bool {
+    let disk = written();
+    let mut store = open(&disk);
+    let at = disk.read(Path::new(BLOCK)).unwrap().len() + at;
+    store.store(message, 1).unwrap();
+    // This pushes the message out of memory.
+    store.store(NewMessage { payload: &[0; 300_000], ..MESSAGE }, 1).unwrap();
+    store.checkpoint().unwrap();
+    disk.flip_bit(Path::new(BLOCK), 8 * at as u64 + u64::from(bit)).unwrap();
+    if restarts {
+        store = open(&disk);
+    }
+    store.load(4, &mut StoredMessage::default()).is_ok()
+}
+
+#[test]
+fn a_wrong_length_is_noticed_although_the_result_is_plausible() {
+    let longer_subject = NewMessage { subject: b"orders.paid.eur", headers: b"", ..MESSAGE };
+    let empty_line = NewMessage {
+        payload: b"text\r\n\r\nand more",
+        headers: b"NATS/1.0\r\nA: bcd\r\n\r\n",
+        ..MESSAGE
+    };
+    for restarts in [true, false] {
+        assert!(!serves_flipped(longer_subject, (SUBJECT_LEN, 2), restarts));
+        assert!(!serves_flipped(empty_line, (HEADERS_LEN, 3), restarts));
+    }
 }

@@ -25,5 +25,6 @@ mod store_commands;
 mod store_damaged;
 mod store_files;
 mod store_load;
+mod store_losses;
 mod tokens;
 mod volumes;

@@ -30,6 +30,8 @@ struct Freezer {
     thawed: Condvar,
     /// The calls that have met the frozen disk.
     stuck: watch::Sender<usize>,
+    /// If set, only the calls of this name wait.
+    only: Mutex<Option<&'static str>>,
     /// How long each of those calls takes otherwise.
     delay: Mutex<Duration>,
 }
@@ -40,7 +42,10 @@ impl Freezer {
         self.thawed.notify_all();
     }
 
-    fn pass(&self) {
+    fn pass(&self, call: &str) {
+        if self.only.lock().unwrap().is_some_and(|only| only != call) {
+            return;
+        }
         std::thread::sleep(*self.delay.lock().unwrap());
         let is_frozen = self.is_frozen.lock().unwrap();
         if *is_frozen {
@@ -61,7 +66,7 @@ macro_rules! forward {
     ($waits:literal: $($name:ident($($arg:ident: $kind:ty),*) -> $result:ty;)*) => {
         $(fn $name(&self, $($arg: $kind),*) -> io::Result<$result> {
             if $waits {
-                self.1.pass();
+                self.1.pass(stringify!($name));
             }
             self.0.$name($($arg),*)
         })*
@@ -301,6 +306,44 @@ fn a_publisher_goes_on_whatever_its_message_needs_of_the_disk() {
             server.shutdown().await;
         });
     }
+}
+
+/// The stall begins while files are changed under the stream's lock, and nobody has noticed it yet.
+#[test]
+fn clients_and_monitoring_go_on_beside_a_change_of_files_that_is_stuck() {
+    with_freezer(async |env, freezer| {
+        let server = start(&env, 1, "", "http: 127.0.0.1:8222").await;
+        let mut operator = Client::connect(&env, 1).await;
+        let config = json!({"name": "S", "allow_direct": true});
+        operator.request("$JS.API.STREAM.CREATE.S", &config.to_string()).await;
+        let consumer =
+            json!({"stream_name": "S", "config": {"durable_name": "C", "ack_policy": "explicit"}});
+        operator.request("$JS.API.CONSUMER.CREATE.S.C", &consumer.to_string()).await;
+        let mut clients = Vec::new();
+        for subject in ["S", "$JS.API.DIRECT.GET.S.S", "$JS.API.CONSUMER.MSG.NEXT.S.C"] {
+            operator.request("S", "").await;
+            clients.push((Client::connect(&env, 1).await, subject));
+        }
+
+        *freezer.only.lock().unwrap() = Some("rename");
+        freezer.set(true);
+        operator.ask("$JS.API.STREAM.MSG.DELETE.S", r#"{"seq":1}"#).await;
+        freezer.await_stuck().await;
+        for (client, subject) in &mut clients {
+            client.ask(subject, "").await;
+        }
+        for (client, _) in &mut clients {
+            client.flush().await;
+        }
+        assert!(get(&env, "/jsz?consumers=true").await.contains("\"name\": \"C\""));
+        assert!(get(&env, "/metrics?consumers=true").await.contains("consumer=\"C\""));
+
+        freezer.set(false);
+        for (client, _) in &mut clients {
+            client.read(|operation| matches!(operation, Operation::Message(_)).then_some(())).await;
+        }
+        server.shutdown().await;
+    });
 }
 
 /// Sends a request to the monitoring port.

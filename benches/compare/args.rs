@@ -17,16 +17,18 @@ usage: compare [options]             core NATS
   --ours PATH        our server            (target/release/nats-server)
   --upstream PATH    upstream's server     ($NATS_SERVER_UPSTREAM)
   --scenario PART    only scenarios whose name contains PART (repeatable; =NAME is exact)
-  --rounds N         rounds per scenario   (7; shapes: 1)
+  --rounds N         rounds per scenario   (7; shapes and --large: 1)
   --seconds S        seconds measured per run (3)
   --messages N       messages stored before a restart, on a fifth as many subjects, and five
                      times those stored before a history is read (5000000)
   --rate N           cluster: messages a second of work-rate (10000)
   --replicas N       shapes: 1 for one server, 3 for a cluster (1)
-  --scale X          shapes: X times the sizes (1)
+  --scale X          shapes and --large: X times the sizes (1)
   --large            shapes: those with a large size, at that size (--list shows it)
+                     cluster: thousands of groups, a repair and an expiry, in place of the loads
   --quick            1 round of 1 s, 500,000 messages: is everything all right?
   --control          run upstream a second time in every round: the A=A ratio is the noise
+  --alone            leave out upstream
   --no-syscalls      do not count system calls with perf
   --json PATH        where the single results go, one JSON object a line
                      (target/compare/results.jsonl)
@@ -48,6 +50,8 @@ pub enum Group {
     JetStream,
     Mesh,
     Cluster,
+    /// `cluster --large`
+    LargeCluster,
     Mqtt,
     Shapes,
 }
@@ -68,11 +72,13 @@ pub struct Args {
     pub rate: u32,
     /// Servers of a shape, and replicas of its streams.
     pub replicas: usize,
-    /// Multiplies the sizes of the shapes.
+    /// Multiplies the sizes of the shapes and of the large clusters.
     pub scale: f64,
     pub large: bool,
     pub quick: bool,
     pub control: bool,
+    /// Whether upstream is left out.
+    pub alone: bool,
     pub syscalls: bool,
     pub json: PathBuf,
     pub write: Option<PathBuf>,
@@ -95,6 +101,7 @@ impl Default for Args {
             large: false,
             quick: false,
             control: false,
+            alone: false,
             syscalls: true,
             json: "target/compare/results.jsonl".into(),
             write: None,
@@ -138,6 +145,7 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
                 (args.quick, rounds, args.seconds, args.messages) = (true, Some(1), 1.0, 500_000);
             }
             "--control" => args.control = true,
+            "--alone" => args.alone = true,
             "--no-syscalls" => args.syscalls = false,
             "--json" => args.json = value()?.into(),
             "--write" => args.write = Some(value()?.into()),
@@ -146,10 +154,13 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
             other => return Err(format!("unknown option {other}")),
         }
     }
-    args.rounds =
-        rounds.unwrap_or(if matches!(args.group, Group::Shapes) { 1 } else { args.rounds });
-    if ![1, 3].contains(&args.replicas) || !(0.1..=1000.0).contains(&args.scale) {
-        return Err("--replicas must be 1 or 3 and --scale between 0.1 and 1000".into());
+    if args.large && matches!(args.group, Group::Cluster) {
+        args.group = Group::LargeCluster;
+    }
+    let is_long = matches!(args.group, Group::Shapes | Group::LargeCluster);
+    args.rounds = rounds.unwrap_or(if is_long { 1 } else { args.rounds });
+    if ![1, 3].contains(&args.replicas) || !(0.01..=1000.0).contains(&args.scale) {
+        return Err("--replicas must be 1 or 3 and --scale between 0.01 and 1000".into());
     }
     if list {
         return Ok(Command::List(args));

@@ -19,6 +19,7 @@ mod flow;
 mod frames;
 mod gauge;
 mod jetstream;
+mod large;
 mod markdown;
 mod measure;
 mod mosquitto;
@@ -89,6 +90,9 @@ fn run(args: &Args) -> Result<()> {
         return Err("no scenario has such a name (--list shows them)".into());
     }
     println!("{}", report.conditions());
+    if matches!(args.group, Group::LargeCluster) {
+        println!("{}", large::table::HEAD);
+    }
     let mut failures = Vec::new();
     for scenario in &scenarios {
         if let Err(why) = rounds(args, scenario, &mut report) {
@@ -99,6 +103,7 @@ fn run(args: &Args) -> Result<()> {
     }
     match args.group {
         Group::Shapes => println!("{}", shapes::table::summary(&report)),
+        Group::LargeCluster => {}
         _ => report.summary(),
     }
     if let Some(path) = &args.write {
@@ -119,12 +124,17 @@ fn rounds(args: &Args, scenario: &Scenario, report: &mut Report) -> Result<()> {
                 .run(args, lane)
                 .map_err(|why| format!("{} (round {}): {why}", lane.name(), round + 1))?;
             for sample in samples {
+                // A lane takes minutes, and the next one may fail.
+                if matches!(args.group, Group::LargeCluster) {
+                    println!("{}", large::table::line(scenario.name, lane, &sample));
+                }
                 report.add(scenario, lane, round, sample);
             }
         }
     }
     match args.group {
         Group::Shapes => shapes::table::print_row(report, scenario),
+        Group::LargeCluster => {}
         _ => report.print_rows(scenario),
     }
     Ok(())

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::args::Group;
 use crate::report::{METRICS, Report};
 use crate::sample::{Comparison, FURTHER, Lane};
-use crate::{Result, shapes};
+use crate::{Result, large, shapes};
 
 const PREFACE: &str = "\
 # Performance
@@ -27,6 +27,7 @@ and order. Generator and server share the machine, so throughput is what both re
 pub fn write(report: &Report, path: &Path) -> Result<()> {
     let (preface, tables) = match report.args.group {
         Group::Shapes => ("# Shapes\n", shapes::table::whole(report)),
+        Group::LargeCluster => ("# Large clusters\n", large::table::whole(report)),
         _ => (PREFACE, tables(report)),
     };
     let mut text = format!("{preface}\n## Conditions\n\n");

@@ -84,6 +84,18 @@ impl Memory {
     }
 }
 
+/// The threads of a process, unless it has ended.
+pub fn threads(pid: u32) -> Option<u32> {
+    let status = read(&format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("Threads:"))?.trim().parse().ok()
+}
+
+/// The machine's load average over the last minute; not a number if the kernel tells none.
+pub fn load_average() -> f64 {
+    let text = read("/proc/loadavg").unwrap_or_default();
+    text.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or(f64::NAN)
+}
+
 /// Measures `work`, which does `count` things once.
 pub fn cost<T>(
     pids: &[u32],

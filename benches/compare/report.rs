@@ -9,7 +9,7 @@ use crate::Result;
 use crate::args::{Args, Group};
 use crate::sample::{Comparison, FURTHER, Lane, Sample};
 use crate::scenario::Scenario;
-use crate::{mosquitto, server};
+use crate::{measure, mosquitto, server};
 
 /// A quantity of a sample that is compared.
 pub struct Metric {
@@ -65,7 +65,6 @@ pub struct Report<'a> {
 impl<'a> Report<'a> {
     /// Notes the conditions; fails if a server does not even state its version.
     pub fn new(args: &'a Args, open_files: u64) -> Result<Report<'a>> {
-        let load = read("/proc/loadavg").split(' ').next().unwrap_or("?").to_owned();
         let cpuinfo = read("/proc/cpuinfo");
         let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name"));
         let model = model.unwrap_or("unknown").trim_start_matches(['\t', ' ', ':']).to_owned();
@@ -74,6 +73,7 @@ impl<'a> Report<'a> {
         let kernel = kernel.split(['-', '\n']).next().unwrap_or("?").to_owned();
         let rounds = match args.group {
             Group::Shapes => format!("{}, with R{}", args.rounds, args.replicas),
+            Group::LargeCluster => args.rounds.to_string(),
             _ => format!("{} of {} s each, after 0.5 s of warm-up", args.rounds, args.seconds),
         };
         let mut conditions = vec![
@@ -81,7 +81,7 @@ impl<'a> Report<'a> {
             ("upstream", server::version(&args.upstream)?),
             ("processor", format!("{model}, {cores} cores, shared by server and generator")),
             ("kernel", format!("Linux {kernel}")),
-            ("load average before the run", load),
+            ("load average before the run", measure::load_average().to_string()),
             ("open files allowed", open_files.to_string()),
             ("rounds", rounds),
         ];
@@ -95,6 +95,11 @@ impl<'a> Report<'a> {
 
     pub fn add(&mut self, scenario: &Scenario, lane: Lane, round: usize, sample: Sample) {
         self.entries.push(Entry { scenario: scenario.name, lane, round, sample });
+    }
+
+    /// All results, each with its scenario and lane.
+    pub fn samples(&self) -> impl Iterator<Item = (&'static str, Lane, &Sample)> {
+        self.entries.iter().map(|entry| (entry.scenario, entry.lane, &entry.sample))
     }
 
     /// The median of a quantity over the rounds.

@@ -1,5 +1,7 @@
 //! What one run of one server yields.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// One of the servers that alternate within a round.
@@ -110,9 +112,21 @@ pub struct Sample {
     /// CPU per operation, as a multiple of that at a tenth of the size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub growth: Option<f64>,
+    /// Whether the work was given up after `seconds`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unfinished: bool,
+    /// What only this row has, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub figures: BTreeMap<&'static str, f64>,
 }
 
 impl Sample {
+    /// The same with one more figure.
+    pub fn with(mut self, name: &'static str, value: f64) -> Sample {
+        self.figures.insert(name, value);
+        self
+    }
+
     pub fn throughput(&self) -> f64 {
         self.messages / self.seconds
     }

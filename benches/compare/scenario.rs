@@ -7,6 +7,7 @@ use crate::args::{Args, Group};
 use crate::crowd;
 use crate::flow::{Flow, Plan, Topics};
 use crate::jetstream;
+use crate::large;
 use crate::measure;
 use crate::mqtt;
 use crate::request::{Requests, percentile};
@@ -43,13 +44,14 @@ pub enum Load {
     JetStream(jetstream::Load),
     Mqtt(mqtt::Load),
     Shape(shapes::Shape),
+    Large(large::Load),
 }
 
 impl Scenario {
     /// The servers that alternate in a round.
     pub fn lanes(&self, args: &Args) -> Vec<Lane> {
         let mut lanes = vec![Lane::Ours];
-        if !matches!(self.settings, Settings::MqttDefaults | Settings::Grants) {
+        if !args.alone && !matches!(self.settings, Settings::MqttDefaults | Settings::Grants) {
             lanes.push(Lane::Upstream);
         }
         if matches!(self.load, Load::Mqtt(_)) {
@@ -143,6 +145,7 @@ impl Scenario {
             Load::Subscriptions { rows, count } => crowd::subscriptions(server, *rows, *count),
             Load::JetStream(load) => load.run(args, server, self.name),
             Load::Shape(shape) => Ok(vec![shape.run(server)?]),
+            Load::Large(load) => load.run(server, self.name),
             Load::Mqtt(load) => Ok(vec![load.run(args, server, lane, self.name)?]),
         }
     }
@@ -190,6 +193,7 @@ pub fn all(args: &Args) -> Vec<Scenario> {
         Group::JetStream => jetstream::scenarios(),
         Group::Mesh => mesh(),
         Group::Cluster => jetstream::cluster::scenarios(),
+        Group::LargeCluster => large::scenarios(args),
         Group::Mqtt => mqtt::scenarios(),
         Group::Shapes => shapes::scenarios(args),
     }

@@ -87,6 +87,41 @@ impl Server {
         Ok(begun)
     }
 
+    /// Sends a signal to these processes; whether they have ended within `limit`. Those that have not are killed.
+    pub fn end(&mut self, nodes: &[usize], signal: Signal, limit: Duration) -> Result<bool> {
+        let say = |e: &dyn std::fmt::Display| format!("ending the server: {e}");
+        for node in nodes {
+            kill_process(Pid::from_child(&self.nodes[*node].child), signal).map_err(|e| say(&e))?;
+        }
+        let (deadline, mut is_in_time) = (Instant::now() + limit, true);
+        for node in nodes {
+            let child = &mut self.nodes[*node].child;
+            while child.try_wait().map_err(|e| say(&e))?.is_none() {
+                if Instant::now() > deadline {
+                    is_in_time = false;
+                    child.kill().map_err(|e| say(&e))?;
+                }
+                sleep(Duration::from_millis(10));
+            }
+        }
+        Ok(is_in_time)
+    }
+
+    /// Starts processes in place of these, which have ended, and does not wait for them; the moment of their start.
+    pub fn start_again(&mut self, nodes: &[usize]) -> Result<Instant> {
+        let begun = Instant::now();
+        for node in nodes {
+            let node = &mut self.nodes[*node];
+            node.child = spawn(&node.binary, &node.arguments, node.folder.path())?;
+        }
+        Ok(begun)
+    }
+
+    /// The folder with a process's accounts.
+    pub fn store(&self, node: usize) -> PathBuf {
+        self.nodes[node].folder.path().join("store/jetstream")
+    }
+
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().map(|node| node.child.id()).collect()
     }
@@ -101,8 +136,7 @@ impl Server {
             // The server may be removing some.
             Ok(std::fs::read_dir(dir)?.flatten().flat_map(bytes).sum())
         }
-        let path = self.nodes[0].folder.path().join("store/jetstream").join(dir);
-        below(&path).map_err(|e| format!("{dir}: {e}"))
+        below(&self.store(0).join(dir)).map_err(|e| format!("{dir}: {e}"))
     }
 
     /// The end of what each process has logged.

@@ -122,6 +122,27 @@ groups:
         annotations:
           summary: "The stream {{ $labels.stream }} cannot write on {{ $labels.instance }}"
           description: It stores nothing there. The log has the error; mend it and restart.
+      - alert: NatsMessagesLost
+        # A stream reports its loss until it is purged, so the alert ends a day after the last one.
+        expr: nats_stream_lost_messages > 0 unless nats_stream_lost_messages <= nats_stream_lost_messages offset 1d
+        labels: { severity: critical }
+        annotations:
+          summary: "The stream {{ $labels.stream }} has lost {{ $value }} messages on {{ $labels.instance }}"
+          description: Their files are missing or damaged. Check the disk, and restore the stream from a backup.
+      - alert: NatsConsumersLost
+        expr: nats_stream_lost_consumers > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The stream {{ $labels.stream }} has lost consumers on {{ $labels.instance }}"
+          description: The stream's state names them. Create each one again, or delete it.
+      - alert: NatsStreamsLost
+        # A stream that has begun anew counts until it is purged, so this alert also ends after a day.
+        expr: nats_jetstream_lost_streams > 0 unless nats_jetstream_lost_streams <= nats_jetstream_lost_streams offset 1d
+        labels: { severity: critical }
+        annotations:
+          summary: "The account {{ $labels.account }} has lost streams on {{ $labels.instance }}"
+          description: The log names them. Restore each one, create it again, or delete it.
       - alert: NatsStorageNearLimit
         expr: >
           sum without (account) (nats_jetstream_storage_bytes)

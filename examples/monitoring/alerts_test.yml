@@ -185,6 +185,25 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="NatsStreamWriteFailed",stream="bad"}', value: 1 }
+  - name: losses
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_lost_messages{stream="bad"}', values: 5x1500 }
+      - { series: 'nats_stream_lost_messages{stream="good"}', values: 0x1500 }
+      - { series: 'nats_stream_lost_consumers{stream="bad"}', values: 1x30 }
+      - { series: 'nats_stream_lost_consumers{stream="good"}', values: 0x30 }
+      - { series: 'nats_jetstream_lost_streams{account="bad"}', values: 1x30 }
+      - { series: 'nats_jetstream_lost_streams{account="good"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsMessagesLost",stream="bad"}', value: 1 }
+          - { labels: '{alertname="NatsConsumersLost",stream="bad"}', value: 1 }
+          - { labels: '{alertname="NatsStreamsLost",account="bad"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 1450m
+        exp_samples: []
   - name: an origin
     interval: 1m
     input_series:

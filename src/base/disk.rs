@@ -5,6 +5,9 @@
 //! will stall, so a thread watches the steps, and the writes of all threads. While one is overdue the disk
 //! [is slow](DiskWatch::is_slow), and callers leave their work to a few blocking threads ([`DiskTurns`]).
 //!
+//! Where the wait is certain, nobody begins it: whoever changes files under a lock says so first
+//! ([`DiskWatch::occupy`]), and work that needs this lock is put off until then.
+//!
 //! A simulated world has no such thread: its executor tells the watch what the disk does.
 
 use super::call::Call;
@@ -13,12 +16,12 @@ use super::long_step;
 use super::tasks::{self, Yielded};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::thread::{self, Thread};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 /// How often the steps are looked at. A step is overdue at its second look.
 const TICK: Duration = Duration::from_millis(25);
@@ -43,6 +46,8 @@ pub enum DiskUse {
     Never,
     /// It reads or writes files.
     Usual,
+    /// It does so under the lock of this number, which others [occupy](DiskWatch::occupy) at times.
+    Locked(u16),
 }
 
 /// Limits the tasks that use the disk at once, since each may hold a thread.
@@ -59,7 +64,7 @@ impl DiskTurns {
     pub(crate) async fn take(&self, disk_use: DiskUse) -> Option<SemaphorePermit<'_>> {
         match disk_use {
             DiskUse::Never => None,
-            DiskUse::Usual => self.0.acquire().await.ok(),
+            _ => self.0.acquire().await.ok(),
         }
     }
 }
@@ -72,6 +77,7 @@ pub(crate) struct DiskWatch(Arc<Shared>);
 struct Shared {
     state: Mutex<State>,
     is_slow: AtomicBool,
+    has_overdue_step: AtomicBool,
     is_stalled: AtomicBool,
     /// Whether the watching thread waits for a step.
     is_asleep: AtomicBool,
@@ -81,6 +87,11 @@ struct Shared {
     pinned: AtomicUsize,
     /// Writes that have begun, and that have ended.
     writes: [AtomicU64; 2],
+    /// The last number of [`DiskWatch::new_lock`].
+    locks: AtomicU16,
+    /// Whether [`State::occupied`] has any entry, and the news that one has left.
+    has_occupied: AtomicBool,
+    vacated: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +101,24 @@ struct State {
     watcher: Option<Thread>,
     /// Whether writes have waited since the look before the last, and none has ended.
     is_write_overdue: bool,
+    /// One entry for each [`Occupied`].
+    occupied: Vec<DiskUse>,
+}
+
+/// See [`DiskWatch::occupy`].
+#[derive(Debug)]
+pub(crate) struct Occupied<'a>(&'a Shared, DiskUse);
+
+impl Drop for Occupied<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        if let Some(at) = state.occupied.iter().position(|lock| *lock == self.1) {
+            state.occupied.swap_remove(at);
+        }
+        self.0.has_occupied.store(!state.occupied.is_empty(), Relaxed);
+        drop(state);
+        self.0.vacated.notify_waiters();
+    }
 }
 
 /// The steps of one thread. There are several for each message, so a step takes no lock, and writes
@@ -114,11 +143,15 @@ impl Default for Shared {
         Self {
             state: Mutex::new(Rank::Leaf, State::default()),
             is_slow: AtomicBool::new(false),
+            has_overdue_step: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             is_asleep: AtomicBool::new(false),
             workers: AtomicUsize::new(0),
             pinned: AtomicUsize::new(0),
             writes: Default::default(),
+            locks: 0.into(),
+            has_occupied: false.into(),
+            vacated: Notify::new(),
         }
     }
 }
@@ -136,14 +169,59 @@ impl DiskWatch {
         self.0.is_slow.load(Relaxed)
     }
 
+    /// Whether a step is overdue, so that a connection may be left unread. A busy disk is often slow without that.
+    pub(crate) fn has_overdue_step(&self) -> bool {
+        self.0.has_overdue_step.load(Relaxed)
+    }
+
     /// Whether writes have waited for two seconds, in which none has ended.
     pub(crate) fn is_stalled(&self) -> bool {
         self.0.is_stalled.load(Relaxed)
     }
 
+    /// The use of all work under a new lock. Numbers that repeat only cost a needless wait.
+    pub(crate) fn new_lock(&self) -> DiskUse {
+        DiskUse::Locked(self.0.locks.fetch_add(1, Relaxed))
+    }
+
+    /// Announces that the caller is about to write or sync files under this lock.
+    pub(crate) fn occupy(&self, lock: DiskUse) -> Occupied<'_> {
+        let mut state = self.0.state.lock();
+        state.occupied.push(lock);
+        self.0.has_occupied.store(true, Relaxed);
+        Occupied(&self.0, lock)
+    }
+
+    /// Whether any lock is occupied.
+    #[inline]
+    pub(crate) fn has_occupied(&self) -> bool {
+        self.0.has_occupied.load(Relaxed)
+    }
+
+    /// What a use comes to at present. It exceeds [`DiskUse::Usual`] only while its lock is occupied.
+    #[inline]
+    pub(crate) fn present(&self, disk_use: DiskUse) -> DiskUse {
+        let is_occupied = disk_use > DiskUse::Usual
+            && self.has_occupied()
+            && self.0.state.lock().occupied.contains(&disk_use);
+        if is_occupied { disk_use } else { disk_use.min(DiskUse::Usual) }
+    }
+
+    /// Waits until the lock of this use, if it has one, is not occupied.
+    pub(crate) async fn await_vacant(&self, disk_use: DiskUse) {
+        loop {
+            let vacated = self.0.vacated.notified();
+            if self.present(disk_use) <= DiskUse::Usual {
+                return;
+            }
+            vacated.await;
+        }
+    }
+
     /// Stands in for the watching thread, in a simulated world.
-    pub(super) fn simulate(&self, is_slow: bool, is_stalled: bool) {
-        self.0.is_slow.store(is_slow, Relaxed);
+    pub(super) fn simulate(&self, has_overdue_step: bool, is_busy: bool, is_stalled: bool) {
+        self.0.has_overdue_step.store(has_overdue_step, Relaxed);
+        self.0.is_slow.store(has_overdue_step || is_busy, Relaxed);
         self.0.is_stalled.store(is_stalled, Relaxed);
     }
 
@@ -237,12 +315,16 @@ impl Shared {
             let count = steps.count.load(SeqCst);
             is_under_way(count) && steps.overdue.load(SeqCst) == count
         };
+        let has_overdue_step = state.threads.iter().any(is_overdue);
         let is_slow = state.is_write_overdue
-            || state.threads.iter().any(is_overdue)
+            || has_overdue_step
             || self.pinned.load(Relaxed) >= self.pinned_max().max(1);
-        // All connections read it, so it is not written for nothing.
-        if is_slow != self.is_slow.load(Relaxed) {
-            self.is_slow.store(is_slow, Relaxed);
+        // All connections read this cache line, so it is not written for nothing.
+        for (flag, value) in [(&self.is_slow, is_slow), (&self.has_overdue_step, has_overdue_step)]
+        {
+            if value != flag.load(Relaxed) {
+                flag.store(value, Relaxed);
+            }
         }
     }
 

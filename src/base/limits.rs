@@ -122,6 +122,9 @@ pub const PEER_LINE_FACTOR: usize = 16;
 /// Bytes of headers by which a message on a leaf connection may exceed `max_payload`. Servers add
 /// headers to messages of legal size.
 pub const ADDED_HEADERS_MAX: usize = 64 * 1024;
+/// Bytes of headers and subject that a stream takes from a publisher. A stored message can have 65,535 bytes of
+/// headers, and a source adds one with the subject, the origin's name and its filter.
+pub(crate) const PUBLISHED_HEADERS_MAX: usize = 63 * 1024;
 /// Another server may have this many times `max_pending` unwritten, and at least as many times
 /// [`MAX_PENDING`]. Beyond that a leaf connection is closed. A route or gateway is *congested*:
 /// its publishers wait.

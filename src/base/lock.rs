@@ -43,6 +43,8 @@ pub enum Rank {
     Cluster,
     /// A Raft node and its log.
     Group,
+    /// A stream's manifest; held while it is written.
+    Manifest,
     /// The records of a stream's or consumer's files in the shared log.
     Redo,
     /// Held while the shared log frees space.

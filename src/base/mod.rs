@@ -22,6 +22,7 @@ pub mod env;
 pub mod fs;
 pub mod histogram;
 pub mod host;
+mod jobs;
 pub mod json;
 pub mod lane;
 pub mod lazy_box;

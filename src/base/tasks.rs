@@ -6,6 +6,7 @@
 //! Tasks reach tokio as trait objects, since it compiles its task machinery anew for each type.
 
 use super::container::cores;
+use super::jobs::{Job, Jobs};
 use super::lock::{Mutex, Rank};
 use super::{Env, long_step, sim};
 use std::any::Any;
@@ -18,13 +19,14 @@ use std::sync::mpsc::{self, Sender};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinHandle;
+use tokio::sync::{Notify, Semaphore, oneshot};
 
 /// A worker checks for I/O events after this many task polls.
 const EVENT_INTERVAL: u32 = 8;
 
 thread_local! {
+    /// The threads that the outermost [`for_each_in_parallel`] around this thread's work may still start.
+    static SPARE_HELPERS: Cell<Option<Arc<Semaphore>>> = const { Cell::new(None) };
     static YIELDED: Yielded = Yielded(Arc::new(Mutex::new(Rank::Leaf, Vec::new())));
     /// See [`note_woken`].
     static HAS_WOKEN: Cell<bool> = const { Cell::new(false) };
@@ -148,25 +150,30 @@ pub fn reader_tasks(env: &Env) -> usize {
 }
 
 /// Does work that mostly waits for the disk on several threads, so that its syncs overlap. Blocks.
+/// Calls within `work` share those threads, or streams with many consumers would multiply them.
 pub fn for_each_in_parallel<T: Sync>(env: &Env, items: &[T], work: impl Fn(&T) + Sync) {
     const THREADS_MAX: usize = 16;
     let (next, runtime) = (AtomicUsize::new(0), Handle::try_current().ok());
+    let outer = SPARE_HELPERS.take();
+    let spare = outer.clone().unwrap_or_else(|| Arc::new(Semaphore::new(THREADS_MAX)));
     let run = || {
+        SPARE_HELPERS.set(Some(spare.clone()));
         while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
             work(item);
         }
     };
-    let helpers = if env.is_simulated() { 0 } else { THREADS_MAX.min(items.len() / 4) };
+    let helpers = if env.is_simulated() { 0 } else { items.len() / 4 };
     std::thread::scope(|scope| {
-        for _ in 0..helpers {
+        for place in (0..helpers).map_while(|_| spare.try_acquire().ok()) {
             // Without more threads, those that run do all the work.
             let _ = std::thread::Builder::new().name("disk".to_owned()).spawn_scoped(scope, || {
-                let _runtime = runtime.as_ref().map(Handle::enter);
+                let (_place, _runtime) = (place, runtime.as_ref().map(Handle::enter));
                 run();
             });
         }
         run();
     });
+    SPARE_HELPERS.set(outer);
 }
 
 /// A group of tasks that are cancelled together.
@@ -180,27 +187,11 @@ struct Inner {
     live: AtomicUsize,
     idle: Notify,
     panicked: AtomicUsize,
+    jobs: Jobs,
 }
 
 /// The result of blocking work.
 type Output = Box<dyn Any + Send>;
-
-/// Blocking work that has been started.
-enum Started {
-    Thread(JoinHandle<Output>),
-    Simulated(oneshot::Receiver<Output>),
-}
-
-impl Started {
-    async fn output(self) -> Option<Output> {
-        match self {
-            Self::Thread(thread) => thread.await.ok(),
-            Self::Simulated(job) => job.await.ok(),
-        }
-    }
-}
-
-type Job = Box<dyn FnOnce() + Send>;
 
 /// A thread outside the shared pool that waits for its work. It ends if this is dropped.
 pub struct OwnThread(Runner);
@@ -301,7 +292,7 @@ impl TaskScope {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let result = self.start_blocking(Box::new(|| Box::new(work()))).output().await?;
+        let result = self.start_blocking(Box::new(|| Box::new(work()))).await.ok()?;
         result.downcast().ok().map(|result| *result)
     }
 
@@ -343,17 +334,22 @@ impl TaskScope {
         started.then_some(OwnThread(Runner::Thread(sender)))
     }
 
-    fn start_blocking(&self, work: Box<dyn FnOnce() -> Output + Send>) -> Started {
+    fn start_blocking(
+        &self,
+        work: Box<dyn FnOnce() -> Output + Send>,
+    ) -> oneshot::Receiver<Output> {
         self.0.live.fetch_add(1, Ordering::AcqRel);
         let live = Live(self.0.clone());
         let job = move || {
             let _live = live;
             work()
         };
-        match sim::current() {
-            None => Started::Thread(tokio::task::spawn_blocking(job)),
-            Some(process) => Started::Simulated(process.spawn_job(job)),
+        if let Some(process) = sim::current() {
+            return process.spawn_job(job);
         }
+        let (done, output) = oneshot::channel();
+        self.0.jobs.add(Box::new(move || drop(done.send(job()))));
+        output
     }
 
     /// Whether the scope was cancelled.
@@ -403,6 +399,19 @@ impl TaskScope {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parallel_work_within_parallel_work_shares_its_threads() {
+        let (env, busy, most) = (Env::os(), AtomicUsize::new(0), AtomicUsize::new(0));
+        for_each_in_parallel(&env, &[(); 16], |()| {
+            for_each_in_parallel(&env, &[(); 64], |()| {
+                most.fetch_max(busy.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+                std::thread::sleep(Duration::from_millis(2));
+                busy.fetch_sub(1, Ordering::SeqCst);
+            });
+        });
+        assert!((2..=17).contains(&most.load(Ordering::SeqCst)), "{most:?} threads");
+    }
 
     #[tokio::test]
     async fn a_panic_is_told() {

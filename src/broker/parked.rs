@@ -74,7 +74,7 @@ impl Parcel {
         let Scope { account, from, maps, relayed, importers, .. } = by.scope;
         let len = arrivals.iter().flat_map(parts).map(<[u8]>::len).sum();
         let bytes = size_of::<Self>() + len + arrivals.len() * size_of::<(u32, [u32; 5])>();
-        let mut held = account.parked[usize::from(disk_use == DiskUse::Usual)].hold();
+        let mut held = account.parked[usize::from(disk_use != DiskUse::Never)].hold();
         if held.grow(bytes) - bytes >= PARKED_BYTES_MAX {
             return None;
         }
@@ -165,6 +165,8 @@ impl Endpoint {
                 "Dropping JetStream messages of account {name:?}: too many wait for the disk"
             ));
         };
+        // The line empties into the service's queue whether or not its publishers pause, so both count.
+        let queued = served.service.upgrade().map_or(0, |service| service.queued_bytes());
         let mut lines = served.lines.lock();
         let entry = lines.entry(number);
         if entry.is_vacant() {
@@ -173,7 +175,7 @@ impl Endpoint {
             posts.later(Arc::new(Unpark { hub, endpoint, number, disk_use, has_ended }));
         }
         let line = entry.or_default();
-        if line.bytes >= PARKED_AHEAD {
+        if queued + line.bytes >= PARKED_AHEAD {
             parcel.awaited = by.connection().map(Endpoint::await_disk);
         }
         line.bytes += parcel.bytes;

@@ -146,6 +146,11 @@ pub trait Service: Send + Sync {
         (Line { number: 0, disk_use: self.disk_use() }, arrivals.len())
     }
 
+    /// The bytes of messages that it has taken, and that wait in a queue of its own.
+    fn queued_bytes(&self) -> usize {
+        0
+    }
+
     /// Which messages the service gets.
     fn hears(&self) -> Hears {
         Hears::Account

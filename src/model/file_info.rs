@@ -56,6 +56,19 @@ impl FileStreamInfo {
 }
 
 impl FileConsumerInfo {
+    /// A field that upstream's server does not know. It keeps the stream offline then, and logs this name.
+    pub const FENCE: &str = "run nats-server store export first";
+
+    /// Like [`Self::encode`], with [`Self::FENCE`].
+    pub fn encode_fenced(&self) -> Vec<u8> {
+        [format!("{{\"{}\":true,", Self::FENCE).as_bytes(), &self.encode()[1..]].concat()
+    }
+
+    /// Whether the content of `meta.inf` has [`Self::FENCE`].
+    pub fn has_fence(bytes: &[u8]) -> bool {
+        json::members(bytes).is_some_and(|all| all.iter().any(|(key, _)| key == Self::FENCE))
+    }
+
     /// Encodes the content of `meta.inf`.
     pub fn encode(&self) -> Vec<u8> {
         json::compact(self)

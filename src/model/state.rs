@@ -50,6 +50,9 @@ pub struct LostStreamData {
     pub msgs: Vec<u64>,
     /// Number of bytes lost.
     pub bytes: u64,
+    /// The consumers whose files are missing. Upstream has no such field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consumers: Vec<String>,
 }
 
 /// Count and sequence range of the messages of a subject or filter.

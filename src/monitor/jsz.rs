@@ -295,7 +295,7 @@ fn stream_detail(
             groups.push(ConsumerGroup { name: consumer.name.clone(), raft_group });
         }
         let list = if config.direct { &mut direct } else { &mut others };
-        let info = consumer.info();
+        let info = consumer.recent_info();
         list.push(ConsumerInfo { config: info.config.filter(|_| wanted.config), ..info });
     }
     if !wanted.direct_consumers {

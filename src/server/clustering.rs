@@ -241,9 +241,11 @@ impl Server {
         let Some(cluster) = self.0.jetstream.load_full().and_then(|it| it.cluster()) else {
             return;
         };
-        // The groups take turns, and all accounts need the meta leader.
+        // The groups take turns. All accounts need the meta leader, and a group whose followers lag takes long.
+        let (ready, others): (Vec<_>, Vec<_>) =
+            cluster.node.groups.all().into_iter().partition(|group| group.has_ready_successor());
         let meta = cluster.node.meta_group().cloned();
-        meta.into_iter().chain(cluster.node.groups.all()).for_each(|group| group.resign());
+        meta.into_iter().chain(ready).chain(others).for_each(|group| group.resign());
     }
 
     /// Waits until other servers have taken over after [`Server::resign`], and sends mirrors and

@@ -1,10 +1,32 @@
-//! A summary of which messages a store has, by which replicas compare themselves. Their content is
-//! covered by the checksums of records.
+//! A summary of which messages a store has and of their content, by which replicas compare themselves.
 
-use super::stream::StreamStore;
+use super::stream::{StoredMessage, StreamStore};
 use super::stream_state::{DeleteBlock, EncodedStreamState};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// A hash of a message with its sequence and time. Unlike a record's, it covers the borders between the
+/// parts, and is the same in every block.
+pub(crate) fn fingerprint(
+    (seq, time_ns): (u64, i64),
+    subject: &[u8],
+    headers: &[u8],
+    payload: &[u8],
+) -> u64 {
+    let parts = [subject, headers, payload].into_iter().filter(|part| !part.is_empty());
+    let content = u64::from(parts.fold(0, crc32c::crc32c_append)) << 32 | payload.len() as u64;
+    let borders = (headers.len() as u64) << 32 | subject.len() as u64;
+    [seq, time_ns.cast_unsigned(), borders, content].into_iter().fold(0, |hash: u64, word| {
+        let mixed = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed ^ mixed >> 32
+    })
+}
+
+impl StoredMessage {
+    pub(crate) fn fingerprint(&self) -> u64 {
+        fingerprint((self.seq, self.time_ns), self.subject(), self.headers(), self.payload())
+    }
+}
 
 /// It is the same for the same messages, however a store has divided them into blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,13 +36,15 @@ pub(crate) struct Digest {
     bytes: u64,
     /// The wrapping sum of the messages' sequences.
     seq_sum: u64,
+    /// See [`StreamStore::content_sum`].
+    content: Option<u64>,
 }
 
 impl Digest {
     /// Takes time for each gap between the messages. `None` if the store is closed.
     pub fn of(store: &dyn StreamStore) -> Option<Self> {
         let state = EncodedStreamState::decode(&store.encoded_stream_state(0, false).ok()?).ok()?;
-        Some(Self::of_state(&state))
+        Some(Self { content: store.content_sum(), ..Self::of_state(&state) })
     }
 
     fn of_state(state: &EncodedStreamState) -> Self {
@@ -41,7 +65,23 @@ impl Digest {
             }
         }
         let seq_sum = if state.msgs == 0 { 0 } else { seq_sum };
-        Self { last_seq: state.last_seq, messages: state.msgs, bytes: state.bytes, seq_sum }
+        Self {
+            last_seq: state.last_seq,
+            messages: state.msgs,
+            bytes: state.bytes,
+            seq_sum,
+            content: None,
+        }
+    }
+
+    /// Whether it covers the content of the messages.
+    pub fn has_content(&self) -> bool {
+        self.content.is_some()
+    }
+
+    /// The part that a store knows without reading its messages.
+    pub fn without_content(self) -> Self {
+        Self { content: None, ..self }
     }
 
     /// Whether it has more messages within the same sequences.
@@ -52,7 +92,8 @@ impl Digest {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} messages of {} bytes ({:x})", self.messages, self.bytes, self.seq_sum)
+        let sum = self.seq_sum.wrapping_add(self.content.unwrap_or(0));
+        write!(f, "{} messages of {} bytes ({sum:x})", self.messages, self.bytes)
     }
 }
 

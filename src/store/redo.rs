@@ -21,7 +21,7 @@
 //! stream in its place, the writes are not repeated.
 
 use super::file::files::FileError;
-use super::file::layout::META;
+use super::file::layout::{META, block_index};
 use super::wal::{LogId, Loss, Stored, Wal};
 use crate::base::Env;
 use crate::base::codec::{Cursor, put_bytes};
@@ -41,6 +41,9 @@ const CHECKPOINT_BYTES: (u64, u64) = (8 << 20, 128 << 10);
 const STREAM: u8 = 0;
 /// Beyond this many syncs, one of the file system is cheaper, although it waits for all files.
 pub(crate) const SYNCS_MAX: usize = 256;
+
+/// No block is longer, so a record with a higher offset is not for one.
+const BLOCK_LEN_MAX: u64 = 128 << 20;
 
 /// Whether a name in the shared log is that of a folder.
 pub fn is_folder_name(name: &str) -> bool {
@@ -118,7 +121,8 @@ impl<'a> Write<'a> {
     }
 
     /// Repeats it, and adds what it has changed to `unsynced`. Skips a write whose folder or file is gone, or is
-    /// no longer what the write has followed.
+    /// no longer what the write has followed. A block that is missing or too short gets the write behind a hole, so
+    /// that its last messages and sequences are kept.
     fn repeat(&self, fs: &dyn Fs, dir: &Path, unsynced: &mut Unsynced) -> io::Result<()> {
         let parents = || dir.ancestors().skip(1).map(Path::to_owned);
         let mut open = |file: &str, create| {
@@ -142,13 +146,18 @@ impl<'a> Write<'a> {
                 file.write_at(bytes, 0).and_then(|()| file.set_len(bytes.len() as u64))
             }),
             Self::Append { file, offset, after, bytes } => {
-                open(file, offset == 0).and_then(|file| {
+                let is_block = block_index(Path::new(file)).is_some() && offset < BLOCK_LEN_MAX;
+                open(file, offset == 0 || is_block).and_then(|opened| {
                     let mut found = [0; 8];
                     let follows = match offset.checked_sub(found.len() as u64) {
-                        Some(at) => file.read_at(&mut found, at)? == found.len() && found == after,
+                        Some(at) if opened.read_at(&mut found, at)? == found.len() => {
+                            found == after
+                        }
+                        Some(_) => is_block && !unsynced.exchanged.contains(&dir.join(file)),
                         None => true,
                     };
-                    if follows { file.write_at(bytes, offset) } else { Ok(()) }
+                    unsynced.exchanged.extend((!follows).then(|| dir.join(file)));
+                    if follows { opened.write_at(bytes, offset) } else { Ok(()) }
                 })
             }
         };
@@ -165,6 +174,8 @@ fn unless_gone(outcome: io::Result<()>) -> io::Result<()> {
 struct Unsynced {
     files: SortedSet<PathBuf>,
     folders: SortedSet<PathBuf>,
+    /// The files of which it has skipped a write.
+    exchanged: SortedSet<PathBuf>,
 }
 
 impl Unsynced {
@@ -256,9 +267,15 @@ impl RedoLog {
             return Ok(false);
         }
         if let Stored::Sound(recorded) = self.wal.value(log, STREAM)?
-            && self.stream_of(dir).is_some_and(|found| found[..] != recorded[..])
+            && let Some(found) = self.stream_of(dir)
         {
-            return Ok(false);
+            if found[..] != recorded[..] {
+                return Ok(false);
+            }
+            // The folder of the blocks may be lost.
+            if self.env.fs().metadata(dir).is_err() {
+                Write::Create.repeat(self.env.fs(), dir, unsynced).map_err(FileError::io(dir))?;
+            }
         }
         for index in self.wal.extent(log).into_iter().flat_map(|it| it.first..=it.last) {
             let Stored::Sound(entry) = self.wal.entry(log, index)? else { return Ok(false) };

@@ -6,6 +6,7 @@
 //! epoch.
 
 use super::file::record::SEQ_MAX;
+use super::file::state::Gaps;
 use super::ids::{Ids, KnownId};
 use super::limits::Limits;
 use super::redo::RedoLog;
@@ -80,6 +81,29 @@ pub enum StoreError {
     Io(#[from] std::io::Error),
 }
 
+impl StoreError {
+    /// Whether the content of a file is at fault, so that reading it again would not help.
+    pub fn is_damage(&self) -> bool {
+        use std::io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+        match self {
+            Self::Io(e) => matches!(e.kind(), UnexpectedEof | InvalidData | NotFound),
+            other => matches!(other, Self::BadMessage(_)),
+        }
+    }
+}
+
+/// Gets the sequence of a message, and the message unless its record is damaged.
+pub type Inspector<'a> = &'a mut dyn FnMut(u64, Option<&StoredMessage>) -> ControlFlow<()>;
+
+/// What [`StreamStore::mend`] leaves to do.
+#[derive(Debug, Default)]
+pub struct Mended {
+    /// Further messages of the same files whose records are damaged.
+    pub damaged: Gaps,
+    /// Whether a replaced record may have been counted for another subject.
+    pub is_miscounted: bool,
+}
+
 /// A message to be stored.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewMessage<'a> {
@@ -128,6 +152,11 @@ impl StoredMessage {
         (self.subject_len, self.headers_len) = (subject.len(), headers.len());
         self.buffer.clear();
         [subject, headers, payload].iter().for_each(|part| self.buffer.extend_from_slice(part));
+    }
+
+    /// The bytes of its subject, headers and payload.
+    pub(crate) fn len(&self) -> usize {
+        self.buffer.len()
     }
 
     /// Its subject.
@@ -316,6 +345,10 @@ pub trait StreamStore: Send {
     fn waits_for_disk(&self, _len: usize) -> bool {
         false
     }
+    /// While set, the last block grows past its size where a new one would wait for the disk. It is for
+    /// callers of [`StreamStore::waits_for_disk`], whose `len` is an estimate: an entry may be compressed,
+    /// end a batch or cause tombstones.
+    fn avoid_waits(&mut self, _avoids: bool) {}
     /// Takes the place of a flush if some, but fewer than `max` bytes are buffered, and returns
     /// whether it did. The caller has another copy, so they stay readable if their write fails.
     fn defer_flush(&mut self, _max: u64) -> bool {
@@ -363,6 +396,30 @@ pub trait StreamStore: Send {
     fn load_last(&mut self, filter: Filter<'_>, out: &mut StoredMessage) -> Result<(), StoreError>;
     /// The subject of message `seq`.
     fn subject_for_seq(&mut self, seq: u64) -> Result<Vec<u8>, StoreError>;
+    /// Verifies the messages from the first to the last of `seqs`, and passes each to `visit` until that breaks.
+    fn inspect(&mut self, seqs: (u64, u64), visit: Inspector<'_>) -> Result<(), StoreError>;
+    /// The wrapping sum of a hash of each message that damage could change; `None` until all of those have
+    /// been [inspected](StreamStore::inspect) since the store was opened.
+    fn content_sum(&self) -> Option<u64> {
+        Some(0)
+    }
+    /// Durably stores messages under sequences that are used already, in place of whatever the store has
+    /// there. They must ascend. No limit is enforced.
+    fn mend(&mut self, messages: &[StoredMessage], now_ns: i64) -> Result<Mended, StoreError>;
+    /// Counts bytes, subjects and content anew from all records. The counts go wrong when a damaged record is
+    /// counted or removed. Changes nothing while a record is damaged.
+    fn recount(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
+    /// Reads all records, and durably removes the messages whose records are damaged, as lost. Their blocks are set
+    /// aside. Returns their sequences; none while the disk has no room for that.
+    fn give_up_damaged(&mut self) -> Result<Gaps, StoreError> {
+        Ok(Gaps::default())
+    }
+    /// Evicts what the limits had left room for while damaged messages were missing.
+    fn enforce_limits(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Removes a message; returns whether it existed.
     fn remove(&mut self, seq: u64) -> Result<bool, StoreError>;

@@ -17,8 +17,6 @@ pub const EMPTY: &[u8] = b"NATS/1.0\r\n\r\n";
 pub const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 /// In a consumer's heartbeat, names a subject to which the client publishes at once.
 pub const CONSUMER_STALLED: &[u8] = b"Nats-Consumer-Stalled";
-/// Has a quorum confirm the leader that answers a `STREAM.MSG.GET`, if the stream has replicas.
-pub const READ_QUORUM: &[u8] = b"Nats-Read-Quorum";
 /// Names the subject for trace events of a message.
 pub const TRACE_DEST: &[u8] = b"Nats-Trace-Dest";
 /// Value of [`TRACE_DEST`] that turns tracing off.

@@ -94,7 +94,7 @@ fn headers_that_no_stream_would_take_are_left_out(s: &mut Scene) {
     s.stream(&json!({}));
     s.target(&json!({}));
     s.consumer(&both(-1));
-    let headers = format!("NATS/1.0\r\nLong: {}\r\nColour: red\r\n\r\n", "x".repeat(65_480));
+    let headers = format!("NATS/1.0\r\nLong: {}\r\nColour: red\r\n\r\n", "x".repeat(64_000));
     s.publish_with("a", &headers, "payload");
     let delivery = s.expect(1, 1);
     s.answer(&delivery, "+TERM");

@@ -190,6 +190,8 @@ fn a_letter_that_outlives_its_replay_is_not_stored_again() {
     std::fs::remove_dir_all(block.parent().unwrap()).unwrap();
     std::fs::create_dir(block.parent().unwrap()).unwrap();
     std::fs::write(&block, before).unwrap();
+    // The manifest would not know of it either.
+    std::fs::remove_dir_all(server.store().join("jetstream/.snap-staging")).unwrap();
     server.run();
     s.client = server.client("a");
     assert_eq!(s.replayed(&Value::Null), [2, 0]);

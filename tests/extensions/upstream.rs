@@ -60,7 +60,7 @@ fn servers_list_their_extensions() {
     let server = Server::start(&config());
     let statsz = server.client("sys").request("$SYS.REQ.SERVER.PING.STATSZ", "", "").json();
     let listed = &statsz["server"]["metadata"]["_nats.extensions"];
-    assert_eq!(listed, "rate,dead_letter,max_ack_pending_per_subject");
+    assert_eq!(listed, "rate,reads,dead_letter,max_ack_pending_per_subject");
 }
 
 #[test]

@@ -1,10 +1,11 @@
-//! Faults of a disk, most of which a server does not outlast yet (docs/known-issues.md).
+//! Faults of a disk, which a server outlasts.
 
-use super::{SETTLE, leader, start, start_syncing, with_cluster};
-use nats_server::base::fs::{Fault, Fs};
+use super::{SETTLE, consumer, leader, start_syncing, with_cluster};
+use nats_server::base::fs::Fault;
 use nats_server::base::sim::Death;
 use nats_testkit::nats;
 use serde_json::json;
+use std::path::Path;
 
 #[test]
 fn a_server_that_cannot_learn_of_a_deletion_serves_the_stream_no_more() {
@@ -45,6 +46,16 @@ fn an_error_of_the_shared_log_ends_by_itself() {
     });
 }
 
+#[test]
+fn no_early_acknowledgement_leaves_if_its_message_cannot_be_written() {
+    with_cluster(async |cluster| {
+        let at = leader(&cluster.create(1).await);
+        assert_eq!(cluster.publish().await, Some(1));
+        cluster.servers[at].0.host().disk().fail_at(1, Fault::Freeze);
+        assert_eq!(cluster.publish().await, None);
+    });
+}
+
 /// Publishes to a stream whose disk stalls, and expects that the same connection goes on.
 fn assert_pong_after_a_publish(setting: &'static str) {
     with_cluster(async move |cluster| {
@@ -66,8 +77,7 @@ fn a_connection_does_not_wait_with_its_own_message() {
 }
 
 #[test]
-#[should_panic(expected = "no PONG")]
-fn known_issue_a_connection_waits_with_a_message_that_is_acknowledged_early() {
+fn a_connection_does_not_wait_with_a_message_that_is_acknowledged_early() {
     assert_pong_after_a_publish("sync_interval: 2m");
 }
 
@@ -83,17 +93,28 @@ fn known_issue_a_clean_mqtt_session_waits_for_the_disk() {
 }
 
 #[test]
-#[should_panic(expected = "_wal_")]
-fn known_issue_no_start_without_any_segment_of_the_shared_log() {
-    with_cluster(async |cluster| {
-        cluster.create(3).await;
-        let host = cluster.servers[0].0.host().clone();
-        cluster.servers[0].0.die(Death::Kill);
-        for (path, _) in host.disk().files() {
-            if path.extension().is_some_and(|it| it == "wal") {
-                host.disk().remove_file(&path).unwrap();
+fn a_replica_that_could_not_be_created_is_tried_again() {
+    // A file is in the place of the folder, and cannot be set aside.
+    for obstacles in [&["streams/S", "set_aside"][..], &["streams/S/obs/C"]] {
+        with_cluster(async move |cluster| {
+            let is_consumer = obstacles.len() == 1;
+            if is_consumer {
+                cluster.create(3).await;
             }
-        }
-        start(host.start()).await;
-    });
+            let env = cluster.servers[0].0.env();
+            let paths = obstacles.iter().map(|it| Path::new("/data/jetstream/$G").join(it));
+            for path in paths.clone() {
+                env.fs().create_dir_all(path.parent().unwrap()).unwrap();
+                env.fs().write(&path, b"", 0o600).unwrap();
+            }
+            cluster.create(3).await;
+            cluster.ask("$JS.API.CONSUMER.CREATE.S.C", consumer("C")).await;
+            cluster.publish().await;
+            assert_eq!(cluster.unhealthy().await, [0]);
+            paths.for_each(|path| env.fs().remove_file(&path).unwrap());
+            cluster.world.sleep(2 * SETTLE).await;
+            assert!(cluster.unhealthy().await.is_empty(), "{obstacles:?}");
+            assert_eq!(cluster.stream(0).state().messages, 1);
+        });
+    }
 }

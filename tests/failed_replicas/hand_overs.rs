@@ -3,6 +3,7 @@
 use super::{Cluster, MILLI, SETTLE, leader, start_with, with_uneven_cluster};
 use nats_server::base::fs::CrashFs;
 use nats_server::base::sim::Death;
+use nats_server::jetstream::consumer::StreamExt;
 use nats_testkit::nats;
 use serde_json::json;
 
@@ -189,5 +190,28 @@ fn a_step_down_by_request_ends_a_waiting_pull_once() {
             async |_| _ = cluster.ask("$JS.API.CONSUMER.LEADER.STEPDOWN.S.C", json!({})).await;
         let seen = pull_over(cluster, ("explicit", r#""expires":30000000000"#), step_down).await;
         assert_eq!(seen, ["x", "409 Leadership Change"]);
+    });
+}
+
+/// Clients give a pull up after two intervals of silence.
+#[test]
+fn a_pull_that_moves_gets_a_heartbeat_in_each_interval_and_a_half() {
+    with_uneven_cluster(async |cluster| {
+        cluster.create(3).await;
+        let at = leader(&cluster.ask("$JS.API.CONSUMER.CREATE.S.C", super::consumer("C")).await);
+        let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+        let body =
+            json!({"batch": 1, "expires": 8_000_000_000_u64, "idle_heartbeat": 4_000_000_000_u64});
+        let (to, len) = ("$JS.API.CONSUMER.MSG.NEXT.S.C", body.to_string().len());
+        let pull =
+            format!("CONNECT {{\"headers\":true}}\r\nSUB r 1\r\nPUB {to} r {len}\r\n{body}\r\n");
+        socket.write_all(pull.as_bytes()).await.unwrap();
+        cluster.world.sleep(2600 * MILLI).await;
+        let group = cluster.stream(at).consumer("C").unwrap().replica().unwrap().group().unwrap();
+        super::within(&cluster.servers[at].0, async move { drop(group.hand_over(None)) }).await;
+        cluster.world.sleep(3400 * MILLI).await;
+        let mut seen = [0; 4096];
+        let len = socket.read(&mut seen).await.unwrap();
+        assert!(String::from_utf8_lossy(&seen[..len]).contains("100 Idle Heartbeat"));
     });
 }

@@ -26,6 +26,21 @@ impl Cluster {
         info
     }
 
+    async fn let_lead(&self, at: usize) {
+        let wish = json!({"placement": {"preferred": format!("n{at}")}});
+        self.ask("$JS.API.STREAM.LEADER.STEPDOWN.S", wish).await;
+        assert_eq!(leader(&self.ask("$JS.API.STREAM.INFO.S", json!({})).await), at);
+    }
+
+    /// Has `n0` lose the blocks whose paths end like this, and then lead.
+    async fn lead_after_losing(&mut self, end: &str) {
+        // Its snapshot takes the messages out of its log.
+        self.restart_cleanly(0).await;
+        self.lose_files(0, end);
+        self.restart(0).await;
+        self.let_lead(0).await;
+    }
+
     async fn assert_duplicate(&self, id: usize) {
         let text = format!("CONNECT {{\"headers\":true}}\r\nSUB r 1\r\n{}", message(id, "r"));
         let ack = nats::messages(self.exchange(0, 4222, &text).await.as_bytes())[0].json();
@@ -65,11 +80,35 @@ fn a_replica_with_an_empty_disk_gets_the_ids_of_removed_messages() {
         cluster.servers[at] = start(host.start()).await;
         cluster.world.sleep(2 * SETTLE).await;
         cluster.restart(at).await;
-        let wish = json!({"placement": {"preferred": format!("n{at}")}});
-        cluster.ask("$JS.API.STREAM.LEADER.STEPDOWN.S", wish).await;
-        assert_eq!(leader(&cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await), at);
+        cluster.let_lead(at).await;
         for id in [1, MANY] {
             cluster.assert_duplicate(id).await;
         }
+    });
+}
+
+#[test]
+fn a_replica_that_has_lost_its_empty_block_gets_the_ids_back() {
+    with_cluster(async |cluster| {
+        cluster.publish_and_purge("file", 3, 3).await;
+        cluster.lead_after_losing(".blk").await;
+        cluster.assert_duplicate(1).await;
+    });
+}
+
+#[test]
+fn a_repair_brings_the_ids_of_removed_messages_back() {
+    with_cluster(async |cluster| {
+        // The limit makes blocks small.
+        let config = json!({
+            "name": "S", "num_replicas": 3, "max_bytes": 100_000,
+            "duplicate_window": 36_000_000_000_000_u64,
+        });
+        cluster.ask("$JS.API.STREAM.CREATE.S", config).await;
+        let large = format!("PUB S 9969\r\n{}\r\n", "x".repeat(9969)).repeat(5);
+        cluster.send(&format!("CONNECT {{\"headers\":true}}\r\n{}{large}", message(1, ""))).await;
+        cluster.ask("$JS.API.STREAM.MSG.DELETE.S", json!({"seq": 1, "no_erase": true})).await;
+        cluster.lead_after_losing("S/msgs/1.blk").await;
+        cluster.assert_duplicate(1).await;
     });
 }

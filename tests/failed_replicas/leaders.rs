@@ -151,15 +151,12 @@ fn a_replica_that_is_cut_off_answers_no_get_and_is_unhealthy() {
             cluster.world.heal(cluster.servers[at].0.host());
             cluster.world.sleep(SETTLE).await;
             assert!(cluster.unhealthy().await.is_empty());
-            // Only its own replica can answer now.
+            // Only its own replica can answer now, and nobody confirms it.
             (1..3).for_each(|step| cluster.servers[(at + step) % 3].0.die(Death::Kill));
+            let get =
+                "CONNECT {\"headers\":true}\r\nSUB r 1\r\nPUB $JS.API.DIRECT.GET.S.S r 0\r\n\r\n";
             cluster.world.sleep(10 * MILLI).await;
-            assert!(
-                cluster
-                    .ask_briefly(at, "$JS.API.DIRECT.GET.S", r#"{"seq":1}"#)
-                    .await
-                    .is_some_and(|it| it.body == b"{}")
-            );
+            assert!(cluster.exchange(at, 4222, get).await.contains("500 Replica Not Current"));
         });
     }
 }

@@ -65,3 +65,35 @@ fn messages_that_expire_together_get_their_markers_in_steps() {
         });
     }
 }
+
+#[test]
+fn a_stop_first_hands_over_the_groups_whose_followers_are_ready() {
+    with_cluster(async |cluster| {
+        let names = Vec::from_iter((0..360).map(|n| format!("S{n}")));
+        let create = |name: &String| {
+            let config = json!({"name": name, "num_replicas": 2, "storage": "memory"}).to_string();
+            format!("PUB $JS.API.STREAM.CREATE.{name} r {}\r\n{config}\r\n", config.len())
+        };
+        cluster.send(&names.iter().map(create).collect::<String>()).await;
+        cluster.world.sleep(5000 * MILLI).await;
+        let stream = |at: usize, name: &str| {
+            cluster.servers[at].1.jetstream().unwrap().account("$G").unwrap().stream(name).ok()
+        };
+        let leads = |at, name: &str| stream(at, name).is_some_and(|it| it.leads());
+        let (lagging, ready): (Vec<_>, Vec<_>) =
+            names.iter().filter(|it| leads(0, it)).partition(|it| stream(1, it).is_some());
+        assert!(lagging.len() > 32 && ready.len() > 32, "{lagging:?} {ready:?}");
+
+        cluster.servers[1].0.set_paused(true);
+        let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+        let messages: String = lagging.iter().map(|it| format!("PUB {it} 0\r\n\r\n")).collect();
+        socket.write_all(messages.as_bytes()).await.unwrap();
+        cluster.world.sleep(20 * MILLI).await;
+        let (process, server) = cluster.servers[0].clone();
+        process.spawn(async move { server.shutdown().await });
+        // Time for one turn of 32 groups, one of which may be the meta group.
+        cluster.world.sleep(600 * MILLI).await;
+        let moved = ready.iter().filter(|it| leads(2, it)).count();
+        assert!(moved >= 31, "{moved} of {}", ready.len());
+    });
+}

@@ -44,6 +44,40 @@ impl Cluster {
 }
 
 #[test]
+fn a_confirmed_restore_outlasts_the_server_that_took_the_archive() {
+    let network = Delay { usual: 5 * MILLI, rare: 5 * MILLI, rare_one_in: 2 };
+    with_cluster_in(Settings { network, ..Settings::default() }, async |cluster| {
+        cluster.create(3).await;
+        assert_eq!(cluster.publish().await, Some(1));
+        let upload = cluster.replace_by(&cluster.back_up().await).await;
+        let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+        let last_chunk = format!("CONNECT {{}}\r\nSUB r 1\r\nPUB {upload} r 0\r\n\r\n");
+        socket.write_all(last_chunk.as_bytes()).await.unwrap();
+        let stream = |at: usize| cluster.servers[at].1.jetstream()?.account("$G")?.stream("S").ok();
+        let has_it = |at: &usize| stream(*at).is_some_and(|it| it.state().messages == 1);
+        while (0..3).filter(has_it).count() == 0 {
+            cluster.world.sleep(MILLI).await;
+        }
+        let founder = (0..3).find(has_it).unwrap();
+        let (mut seen, mut chunk) = (Vec::new(), [0; 4096]);
+        while nats::messages(&seen).is_empty() {
+            let len = socket.read(&mut chunk).await.unwrap();
+            seen.extend(&chunk[..len]);
+        }
+        assert_eq!(nats::messages(&seen)[0].json()["state"]["messages"], 1);
+
+        cluster.servers[founder].0.die(Death::Kill);
+        let host = cluster.servers[founder].0.host().clone();
+        host.replace_disk(Default::default());
+        cluster.world.sleep(SETTLE).await;
+        cluster.servers[founder] = super::start(host.start()).await;
+        cluster.world.sleep(SETTLE).await;
+        assert_eq!(cluster.publish().await, Some(2));
+        assert_eq!([0, 1, 2].map(|at| cluster.stream(at).state().messages), [2; 3]);
+    });
+}
+
+#[test]
 fn no_empty_replica_leads_after_the_restoring_server_has_died() {
     restore_and_kill(1, Death::Kill, false);
     restore_and_kill(1, Death::PowerCut, false);
@@ -82,7 +116,7 @@ fn restore_and_kill(entries: u64, death: Death, restarts_others: bool) {
         }
         cluster.world.sleep(SETTLE).await;
         cluster.servers[founder] = super::start(cluster.servers[founder].0.host().start()).await;
-        // It can take three elections (docs/known-issues.md).
+        // It can take three elections.
         cluster.world.sleep(3 * SETTLE).await;
         assert!(cluster.unhealthy().await.is_empty());
         assert_eq!([0, 1, 2].map(|at| cluster.stream(at).state().messages), [1; 3]);

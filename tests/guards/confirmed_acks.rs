@@ -26,11 +26,15 @@ fn deliver(client: &mut Client, count: usize) -> Vec<String> {
 }
 
 fn kill(server: &mut Server) {
-    server.signal(Signal::KILL);
+    stop(server, Signal::KILL);
+}
+
+fn stop(server: &mut Server, signal: Signal) {
+    server.signal(signal);
     eventually("the server has ended", || (!server.is_running()).then_some(()));
 }
 
-/// The largest state of default settings needs no export, and any other has all after one.
+/// The largest state of default settings needs no export. With any other, upstream refuses until one.
 #[test]
 fn upstream_has_them_and_all_messages_after_a_kill() {
     let Some(upstream) = oracle::binary() else { return };
@@ -43,7 +47,14 @@ fn upstream_has_them_and_all_messages_after_a_kill() {
             client.request("S", "", "");
         }
         kill(&mut server);
+        server.program = Some(upstream.clone());
         if pending == PENDING {
+            server.run();
+            let refusal =
+                Client::connect(server.port, &json!({})).request("$JS.API.STREAM.INFO.S", "", "");
+            assert_eq!(refusal.json()["error"]["err_code"], 10194, "{}", refusal.json());
+            assert!(server.log().contains("run nats-server store export first"));
+            stop(&mut server, Signal::INT);
             let mut export = std::process::Command::new(nats_testkit::server_binary());
             export.args(["store", "export"]).arg(server.store());
             if config.contains("secret") {
@@ -52,7 +63,6 @@ fn upstream_has_them_and_all_messages_after_a_kill() {
             let output = export.output().unwrap();
             assert!(output.status.success(), "{output:?}");
         }
-        server.program = Some(upstream.clone());
         server.run();
         let mut client = Client::connect(server.port, &json!({}));
         assert_eq!(client.api_ok("STREAM.INFO.S", &Value::Null)["state"]["messages"], pending + 50);
@@ -61,21 +71,23 @@ fn upstream_has_them_and_all_messages_after_a_kill() {
     }
 }
 
-/// Upstream's server reads no journal.
 #[test]
-#[should_panic(expected = "the state file lacks the acks")]
-fn known_issue_a_kill_leaves_the_acks_of_a_large_state_in_its_journal() {
-    let mut server = Server::start(JETSTREAM);
-    let mut client = Client::connect(server.port, &json!({}));
-    let acks = deliver(&mut client, PENDING);
-    let path = server.store().join("jetstream/$G/streams/S/obs/c/o.dat");
-    let state_file = || std::fs::read(&path).unwrap();
-    acks[..2].iter().for_each(|ack| _ = client.request(ack, "", "+ACK"));
-    eventually("the deliveries are folded", || (state_file().len() > PENDING).then_some(()));
-    let before = state_file();
-    client.request(&acks[10], "", "+ACK");
-    kill(&mut server);
-    assert!(state_file() != before, "the state file lacks the acks");
+fn a_large_state_is_fenced_only_until_the_next_stop() {
+    for config in configs() {
+        let mut server = Server::start(&config);
+        let mut client = Client::connect(server.port, &json!({}));
+        let acks = deliver(&mut client, PENDING);
+        acks[10..60].iter().for_each(|ack| _ = client.request(ack, "", "+ACK"));
+        kill(&mut server);
+        for program in [None].into_iter().chain(oracle::binary().map(Some)) {
+            server.program = program;
+            server.run();
+            let info =
+                Client::connect(server.port, &json!({})).api_ok("CONSUMER.INFO.S.c", &Value::Null);
+            assert_eq!(info["num_ack_pending"], PENDING - 50, "{config}");
+            stop(&mut server, Signal::INT);
+        }
+    }
 }
 
 #[test]

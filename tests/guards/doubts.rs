@@ -124,6 +124,8 @@ fn a_late_ack_of_a_lost_message_does_not_remove_its_successor() {
     let host = servers.iter_mut().find(|server| messages(server).exists()).unwrap();
     host.stop();
     fs::remove_dir_all(messages(host)).unwrap();
+    // With its manifest, the stream would not use the sequence again.
+    fs::remove_dir_all(host.store().join("jetstream/.snap-staging")).unwrap();
     host.run();
     await_health(host, "");
 

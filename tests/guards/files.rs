@@ -101,6 +101,8 @@ fn a_consumer_that_a_power_cut_left_empty_holds_no_messages() {
     server.stop();
     let folder = server.store().join("jetstream/A/streams/S/obs/c");
     tree(&folder).iter().for_each(|file| fs::write(file, "").unwrap());
+    // A consumer that a manifest lists would count as lost.
+    fs::remove_dir_all(server.store().join("jetstream/.snap-staging")).unwrap();
     server.run();
     assert!(server.log().contains("Consumer 'S > c' was not on the disk yet"), "{}", server.log());
     let mut a = server.client("a");

@@ -1,5 +1,6 @@
 //! What docs/security.md guarantees, shown on server processes: one module for each guarantee.
 
+mod ack_order;
 mod acks;
 mod answers;
 mod api_backlogs;

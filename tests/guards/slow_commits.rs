@@ -222,12 +222,10 @@ fn a_source_names_the_message_that_holds_it_up() {
     let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
     let mut client = server.client("a");
     create(&mut client, "O", json!({}));
-    // These headers fit, but not with `Nats-Stream-Source`.
-    let longest = format!("NATS/1.0\r\nFill: {}\r\n\r\n", "x".repeat(65_510));
-    for headers in ["", &longest, ""] {
-        assert!(client.request("O", headers, "").json()["error"].is_null());
+    for payload in ["", &"x".repeat(500), ""] {
+        assert!(client.request("O", "", payload).json()["error"].is_null());
     }
-    create(&mut client, "S", json!({"sources": [{"name": "O"}]}));
+    create(&mut client, "S", json!({"sources": [{"name": "O"}], "max_msg_size": 400}));
     eventually("it warns", || server.log().contains("of 'O' after sequence 1,").then_some(()));
     client.api_ok("STREAM.MSG.DELETE.O", &json!({"seq": 2}));
     eventually("it goes on", || (state(&mut client, "S")["messages"] == 2).then_some(()));

@@ -4,6 +4,7 @@ mod check;
 mod messages;
 mod outside;
 mod remains;
+mod repeats;
 
 use nats_testkit::{Server, eventually, server_binary};
 use rustix::process::Signal;

@@ -128,13 +128,13 @@ fn a_folder_that_cannot_be_imported_is_kept() {
 }
 
 #[test]
-fn a_fence_without_its_log_is_refused() {
+fn a_fence_without_its_log_is_not_exported() {
     let machine = Machine::of_upstream("killed");
     machine.with_layout(|layout| layout.open_shared(true)).unwrap();
     machine.fs.remove_dir_all(Path::new("/SYS/_wal_")).unwrap();
     let exported = machine.with_layout(|layout| layout.restore_folders());
     assert!(matches!(exported, Err(LogError::NoSharedLog(_))));
-    assert!(matches!(machine.start_and_stop(), Err(LogError::NoSharedLog(_))));
+    machine.start_and_stop().unwrap();
 }
 
 #[test]

@@ -22,11 +22,11 @@ mod heavy;
 mod logins;
 mod monitoring;
 mod operator;
-mod publish;
+pub mod publish;
 mod purges;
 mod queries;
-mod read;
-mod run;
+pub mod read;
+pub mod run;
 pub mod setup;
 mod streams;
 mod subscribers;
@@ -87,7 +87,8 @@ impl Shape {
     }
 
     pub fn run(&self, server: &mut Server) -> Result<Sample> {
-        let sample = Run::new(server, self).and_then(|mut run| (self.work)(&mut run));
+        let sample =
+            Run::new(server, self.name, self.size).and_then(|mut run| (self.work)(&mut run));
         sample.map_err(|why| format!("at a size of {}: {why}", self.size))
     }
 }

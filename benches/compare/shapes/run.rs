@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::publish::message;
-use super::{Shape, setup};
+use super::setup;
 use crate::client::{Client, Request, document};
 use crate::conn::Target;
 use crate::jetstream::api::Api;
@@ -34,11 +34,10 @@ pub struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    pub fn new(server: &'a mut Server, shape: &Shape) -> Result<Run<'a>> {
+    pub fn new(server: &'a mut Server, row: &'static str, size: u64) -> Result<Run<'a>> {
         let (target, replicas) = (server.target.clone(), server.targets.len());
         let (api, system) = (connect(&target)?, Client::connect(&setup::system(&target))?);
-        let mut run =
-            Run { server, row: shape.name, size: shape.size, replicas, target, api, system };
+        let mut run = Run { server, row, size, replicas, target, api, system };
         if replicas > 1 {
             // A cluster has formed when it can place a stream.
             let (subject, config) = run.stream("FORMED", json!({}));

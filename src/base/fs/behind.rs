@@ -19,6 +19,8 @@ use std::sync::{Arc, OnceLock};
 
 /// When the queues that share a budget have this many bytes, whoever adds to one empties it.
 const QUEUED_MAX: usize = 32 << 20;
+/// From this many bytes on, a thread that must not wait leaves further writes to one that may.
+pub const QUEUED_HIGH: usize = QUEUED_MAX / 4 * 3;
 /// A write joins the one before it up to this length. Longer ones are not worth another copy.
 const JOINED_MAX: usize = 64 << 10;
 
@@ -128,6 +130,11 @@ impl WriteBehind {
     pub fn write_queued(&self) -> io::Result<()> {
         self.0.queue.lock().is_notified = false;
         self.drain()
+    }
+
+    /// Whether a queued write has failed. No later one is made.
+    pub fn has_failed(&self) -> bool {
+        self.0.queue.lock().failure.is_some()
     }
 
     /// Makes the writes that are queued now. Blocks.

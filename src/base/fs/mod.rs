@@ -15,7 +15,7 @@ mod pool;
 mod space;
 mod windows_names;
 
-pub use behind::WriteBehind;
+pub use behind::{QUEUED_HIGH, WriteBehind};
 pub use crash::{CrashFs, Fault};
 pub use folders::DirLock;
 pub(crate) use folders::SCRATCH;

@@ -43,9 +43,9 @@ impl Process {
         let (now, disk) = (self.world().now_ns(), &mut *self.slow_disk());
         let Some(watch) = &disk.watch else { return };
         while disk.overdue.pop_front_if(|wait| wait.end <= now).is_some() {}
+        let is_overdue = disk.overdue.front().is_some_and(|wait| wait.contains(&now));
         // A quick disk is slow, too, while most workers are in a file call.
-        let is_slow = disk.overdue.front().is_some_and(|wait| wait.contains(&now))
-            || self.world().buggify("workers at the disk");
-        watch.simulate(is_slow, disk.stalled.contains(&now));
+        let is_busy = !is_overdue && self.world().buggify("workers at the disk");
+        watch.simulate(is_overdue, is_busy, disk.stalled.contains(&now));
     }
 }

@@ -4,9 +4,10 @@
 //! route, on a server with few cores and without groups in memory. The other readers of servers never do,
 //! since they serve many clients and cannot know which call will stall. They leave such work to a task,
 //! which the runtime runs next on the same thread; with many cores, to several that run side by side.
+//! Work whose lock is occupied always goes to a task, which waits for that without a thread.
 
 use super::{Batch, Publisher};
-use crate::base::disk::DiskUse;
+use crate::base::disk::{DiskUse, DiskWatch};
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, Arrival, Endpoint, Hub, Posts, Service, Work, Workspace};
 use std::collections::VecDeque;
@@ -19,16 +20,21 @@ const TASK_WORKS_MIN: usize = 2;
 
 /// Work that a thread leaves to tasks.
 #[derive(Default)]
-pub(super) struct Left(Works);
+pub(super) struct Left {
+    usual: Works,
+    /// Work whose lock is occupied.
+    locked_out: Vec<Arc<dyn Work>>,
+}
 
 impl Left {
     /// Takes the work that uses the disk more than `most`.
-    pub(super) fn take_from(&mut self, works: &mut Works, most: DiskUse) {
+    pub(super) fn take_from(&mut self, works: &mut Works, most: DiskUse, disk: &DiskWatch) {
         for _ in 0..works.len() {
             let Some(work) = works.pop_front() else { break };
-            match work.disk_use() <= most {
-                true => works.push_back(work),
-                false => self.0.push_back(work),
+            match disk.present(work.disk_use()) {
+                DiskUse::Locked(_) => self.locked_out.push(work),
+                disk_use if disk_use > most => self.usual.push_back(work),
+                _ => works.push_back(work),
             }
         }
     }
@@ -43,12 +49,16 @@ impl Left {
     ) {
         let tasks = if hub.env.disk().is_slow() { 1 } else { hub.reader_tasks };
         let disk_use = DiskUse::Usual;
-        for mut works in divide(self.0, tasks) {
-            let awaited = cause.kind.is_server().then(|| cause.await_disk());
+        let usual = divide(self.usual, tasks).map(|works| (disk_use, works));
+        let locked_out = self.locked_out.into_iter().map(|work| (work.disk_use(), [work].into()));
+        for (lock, mut works) in usual.chain(locked_out) {
+            // A server's reader must not wait for the purge of one stream.
+            let awaited = (cause.kind.is_server() && lock == disk_use).then(|| cause.await_disk());
             let (own_hub, poster, cause) = (hub.clone(), poster.clone(), cause.clone());
             let account = account.cloned();
             hub.tasks.spawn_abortable(async move {
                 let (hub, _awaited) = (&own_hub, awaited);
+                hub.env.disk().await_vacant(lock).await;
                 let _of_account = match &account {
                     Some(account) => account.disk_turns.take(disk_use).await,
                     None => None,
@@ -83,6 +93,7 @@ impl Hub {
         disk_use: DiskUse,
         work: impl FnOnce(&Arc<Self>) + Send + 'static,
     ) {
+        self.env.disk().await_vacant(disk_use).await;
         let turn = self.disk_turns.take(disk_use).await;
         if turn.is_none() || !self.env.disk().is_slow() {
             return work(self);
@@ -95,7 +106,7 @@ impl Hub {
 impl Batch {
     /// Sets what this turn may do itself, however quick or slow the disk is.
     pub(crate) fn limit_disk_use(&mut self, most: DiskUse) {
-        self.disk_use = Some(most);
+        self.disk_use = Some(most.min(DiskUse::Usual));
     }
 
     /// What this thread may do now.
@@ -119,7 +130,8 @@ pub(super) fn serve(
     posts: &mut Posts,
 ) -> bool {
     let (disk, disk_use) = (by.hub.env.disk(), service.disk_use());
-    if disk_use <= most && endpoint.flags() & flag::PARKED == 0 {
+    let is_free = disk_use == DiskUse::Never || most != DiskUse::Never && !disk.has_occupied();
+    if is_free && endpoint.flags() & flag::PARKED == 0 {
         disk.step(disk_use, || service.take(arrivals, by, posts));
         return false;
     }
@@ -128,7 +140,7 @@ pub(super) fn serve(
         let alike;
         let (line, count) = service.line_of(rest);
         (alike, rest) = rest.split_at(count);
-        if line.disk_use > most || endpoint.has_parked(line.number) {
+        if disk.present(line.disk_use) > most || endpoint.has_parked(line.number) {
             endpoint.park(line, alike, by, posts);
             has_parked = true;
         } else {

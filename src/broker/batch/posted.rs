@@ -150,8 +150,8 @@ impl Batch {
             }
             chain.depth = 0;
             let most = self.most_disk_use(hub);
-            if most < DiskUse::Usual {
-                left.take_from(&mut posts.works, most);
+            if most < DiskUse::Usual || hub.env.disk().has_occupied() {
+                left.take_from(&mut posts.works, most, hub.env.disk());
             }
             if posts.works.is_empty() {
                 break true;

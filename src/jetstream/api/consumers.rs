@@ -131,7 +131,7 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
         return create_here(call, request, false);
     };
     call.patience.set(Some(Patience::of_change(call)));
-    call.answer_after(group.confirm_read(), |call, confirmed| {
+    call.answer_after(group.confirm_leader(), |call, confirmed| {
         create_here(call, request, confirmed.is_ok())
     })
 }

@@ -1,5 +1,5 @@
 //! `DIRECT.GET.<stream>[.<subject>]`: returns raw messages, on the thread that received the
-//! request.
+//! request or its confirmation (`pacer`).
 //!
 //! A batch is sent in parts, so that it does not hold up its connection or others.
 
@@ -18,7 +18,7 @@ use crate::jetstream::{consumer, metadata};
 use crate::model::Time;
 use crate::model::api::GetRequest;
 use crate::store::stream::{Filter, StoreError, StoredMessage};
-use crate::wire::headers;
+use crate::wire::{headers, subject};
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -32,6 +32,8 @@ pub(super) const TURN_BYTES: usize = 256 << 10;
 const TURN_MESSAGES: usize = 256;
 /// The status of a read that has failed. A 404 would deny a message that may exist.
 const DAMAGED: &str = "500 Replica Damaged";
+/// The status of a read that no quorum has confirmed in time, or whose replica lags.
+const NOT_CURRENT: &str = "500 Replica Not Current";
 /// The headers that describe a message; the last two only in a batch. A message that another stream
 /// has republished is stored with that stream's.
 const OWN_HEADERS: [&[u8]; 6] = [
@@ -73,10 +75,21 @@ pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, pos
     }
 }
 
+/// Answers a get whose replica has not become current.
+pub(super) fn refuse(account: &JsAccount, request: Request, posts: &mut Posts) {
+    ReplyTo { account: account.account.clone(), reply: request.reply }.status(posts, NOT_CURRENT);
+}
+
+/// The stream that a get names, if it allows direct gets. `names` is as for [`get`].
+pub(super) fn own_stream(account: &JsAccount, names: &[u8]) -> Option<Arc<Stream>> {
+    let name = std::str::from_utf8(subject::tokens(names).next()?).ok()?;
+    account.stream(name).ok().filter(|stream| stream.config().allow_direct)
+}
+
 /// The stream `name` if it allows direct gets, or else a mirror of it with `mirror_direct`.
 fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
-    let name = std::str::from_utf8(name).ok()?;
-    let own = account.stream(name).ok().filter(|it| it.config().allow_direct && it.is_in_touch());
+    let is_fit = |stream: &Arc<Stream>| stream.group_for_reads().is_some() || stream.is_in_touch();
+    let (own, name) = (own_stream(account, name).filter(is_fit), std::str::from_utf8(name).ok()?);
     own.or_else(|| {
         let catalog = account.catalog();
         let mut mirrors = catalog.mirrors_of(name).filter_map(|name| account.stream(name).ok());

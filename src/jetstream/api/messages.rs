@@ -1,6 +1,6 @@
 //! Requests about the messages of a stream.
 
-use super::Call;
+use super::{Call, MSG_GET, Mode};
 use crate::base::json::{self, is_zero};
 use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
@@ -10,9 +10,13 @@ use crate::jetstream::stream::replica::{self, Delete, Purge};
 use crate::model::Time;
 use crate::model::api::{DeleteRequest, GetRequest, PurgeRequest};
 use crate::store::stream::{Filter, StoreError, StoredMessage};
+use crate::wire::headers;
 use data_encoding::BASE64;
 use serde::Serialize;
 use std::sync::Arc;
+
+/// A get with this header learns from the same header in its response that it was confirmed.
+const READ_HEADER: (&str, &str) = ("Nats-Read", "linearizable");
 
 #[derive(Serialize)]
 struct Purged {
@@ -134,7 +138,37 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
     {
         return Err(errors::BAD_REQUEST);
     }
+    let asks = match headers::value(&call.request.headers, READ_HEADER.0.as_bytes()) {
+        Some(value) if value != READ_HEADER.1.as_bytes() => return Err(errors::BAD_REQUEST),
+        value => value.is_some(),
+    };
     let stream = call.account.stream(&call.name(3))?;
+    let (group, is_alone) = (stream.group_for_reads(), !stream.is_replicated());
+    // A stream with one replica may have been deleted and created elsewhere while this server was down.
+    let may_be_replaced = || matches!(&call.mode, Mode::Clustered(it) if !it.follows_meta_leader());
+    if group.is_none() && !stream.is_in_touch() || asks && is_alone && may_be_replaced() {
+        return Err(errors::CLUSTER_NOT_AVAIL);
+    }
+    let own = group.clone();
+    let answer = move |call: &Call<'_>, ()| {
+        let answer = load(&stream, &request);
+        if !stream.is_readable() {
+            return Err(errors::CLUSTER_NOT_AVAIL);
+        }
+        if asks && own.map_or(is_alone, |group| !group.waives_reads()) {
+            call.answer_with(READ_HEADER.0, READ_HEADER.1);
+        }
+        answer
+    };
+    match group {
+        Some(group) => {
+            call.answer_with_quorum(MSG_GET, || Ok(((), Some(group.await_current()))), answer)
+        }
+        None => answer(call, ()),
+    }
+}
+
+fn load(stream: &Arc<Stream>, request: &GetRequest) -> Answer {
     let mut found = StoredMessage::default();
     let loaded = {
         let mut state = stream.lock();

@@ -14,7 +14,6 @@ mod consumers;
 mod creations;
 mod direct;
 mod leaders;
-mod linearizable;
 mod lists;
 mod messages;
 mod others;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// How long a quorum may take; less than the request timeout of clients.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Call<'_> {
     /// Runs `ask` unless too many requests wait, and answers with `then` once a quorum has confirmed.

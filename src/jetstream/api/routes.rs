@@ -1,8 +1,8 @@
 //! The requests of the API, each with its handler and the server of a cluster that runs it.
 
 use super::{
-    CREATE, Call, MSG_GET, account, consumers, leaders, linearizable, lists, messages, peers,
-    replay, restore, snapshot, streams,
+    CREATE, Call, MSG_GET, account, consumers, leaders, lists, messages, peers, replay, restore,
+    snapshot, streams,
 };
 use crate::jetstream::common::response::{Answer, RESET};
 use crate::model::api::ApiRequest;
@@ -60,7 +60,7 @@ impl Route {
             R::StreamSnapshot => route("stream_snapshot", snapshot::snapshot, Stream(2)),
             R::StreamRestore => route("stream_restore", restore::restore, Meta),
             R::StreamPurge => route("stream_purge", messages::purge, Stream(2)),
-            R::MessageGet => route(MSG_GET, linearizable::get, Stream(3)),
+            R::MessageGet => route(MSG_GET, messages::get, Stream(3)),
             R::MessageDelete => route("stream_msg_delete", messages::delete, Stream(3)),
             R::StreamDelete => route("stream_delete", streams::delete, Meta),
             R::ConsumerCreate | R::DurableCreate => {

@@ -3,7 +3,7 @@
 //! The receiver acks every chunk but the last on its reply subject. A window limits the unacked
 //! chunks, and the transfer aborts if the acks stop.
 
-use super::{Call, quorum};
+use super::Call;
 use crate::base::json;
 use crate::base::pipe::Producer;
 use crate::base::tasks::OwnThread;
@@ -19,6 +19,7 @@ use crate::model::api::SnapshotRequest;
 use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::file::snapshot::SnapshotError;
 use crate::store::s2_stream::Chunks;
+use crate::store::stream::StoreError;
 use crate::wire::subject;
 use serde::Serialize;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,14 +73,20 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     };
     let (with_consumers, identity) = (!request.no_consumers, stream.identity());
     // A leader that is cut off would send a state without messages that were acknowledged.
-    let confirmed = stream.group().map(|group| group.confirm_read());
+    let confirmed = stream.group().map(|group| group.confirm_leader());
+    let is_checked = request.jsck;
     let freeze = async move {
-        if let Some(confirmed) = confirmed {
-            let confirmed = stream.ctx.hub.env.clock().timeout(quorum::TIMEOUT, confirmed).await;
-            confirmed.and_then(Result::ok).ok_or(errors::CLUSTER_NOT_AVAIL)?;
+        if is_checked {
+            stream.check_all().await;
         }
-        let frozen = stream.freeze(with_consumers).await.map_err(errors::stream_snapshot)?;
-        Ok((frozen, stream.config()))
+        if let Some(confirmed) = confirmed {
+            confirmed.await.map_err(|_| errors::CLUSTER_NOT_AVAIL)?;
+        }
+        let frozen = stream.freeze(with_consumers).await;
+        if frozen.as_ref().is_err_and(StoreError::is_damage) {
+            stream.check_all().await;
+        }
+        Ok((frozen.map_err(errors::stream_snapshot)?, stream.config()))
     };
     call.answer_after(freeze, move |call, frozen: Result<_, errors::ApiError>| {
         let (frozen, config) = frozen?;
@@ -192,6 +199,13 @@ impl Transfer {
         }
         let made = archive.finish().await;
         drop(listening);
+        let is_damage = |e: &SnapshotError| !matches!(e, SnapshotError::Sink(_));
+        if made.as_ref().is_some_and(|made| made.as_ref().is_err_and(is_damage))
+            && let Ok(stream) = self.account.stream(&self.stream)
+        {
+            // The next attempt must not meet the same damage.
+            stream.check_all().await;
+        }
         let done = match (failure, made) {
             (Some(failure), _) => Err(failure),
             (None, Some(made)) => made.map_err(|e| Failure::Other(e.to_string())),

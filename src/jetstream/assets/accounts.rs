@@ -4,6 +4,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
 use crate::jetstream::context::Context;
 use crate::jetstream::stream::JsAccount;
+use crate::jetstream::stream::losses::manifests;
 use crate::store::file::{layout, spelling};
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -73,8 +74,9 @@ impl EnabledAccounts {
                 return log.warn(format_args!("{}", spelling::refusal("account", name)));
             }
             let dir = self.ctx.account_dir(name);
-            let removed =
-                self.ctx.hub.env.fs().remove_dir_all(&dir).and_then(|()| self.ctx.log.forget(&dir));
+            let removed = (manifests(&self.ctx, name).remove_all())
+                .and_then(|()| self.ctx.hub.env.fs().remove_dir_all(&dir))
+                .and_then(|()| self.ctx.log.forget(&dir));
             if let Err(e) = removed
                 && e.kind() != ErrorKind::NotFound
             {

@@ -5,8 +5,9 @@
 //! The time in `meta.inf` will not do: in upstream's files it may differ from the assignment's.
 //!
 //! The file also names the *history* of the meta log that assigned the asset. A log that was lost
-//! or may lack entries begins a new history. Within one history, an asset that has left the table
-//! was deleted; across two, nobody can tell.
+//! or damaged begins a new history. Within one history, an asset that has left the table
+//! was deleted; across two, nobody can tell. A power cut ends no history, because an assignment is
+//! durable before its folder gets the file.
 
 use super::Assets;
 use crate::base::json;
@@ -44,13 +45,13 @@ pub(super) fn stored_creation(account: &JsAccount, name: &str) -> Option<i64> {
 }
 
 impl Assets {
-    /// Continues the history of the meta log, or begins a new one if the store `may_have_lost` writes.
+    /// Continues the history of the meta log, or begins a new one if that log was lost or damaged.
     /// Returns whether there was one, which upstream's stores lack. Blocks.
-    pub fn open_history(&self, may_have_lost: bool) -> bool {
+    pub fn open_history(&self) -> bool {
         let logs = self.node.shared_logs();
         let saved = logs.note(META, Note::History).and_then(|saved| String::from_utf8(saved).ok());
         let had_one = saved.is_some();
-        let saved = saved.filter(|saved| !may_have_lost && saved.len() == HISTORY_LEN);
+        let saved = saved.filter(|saved| saved.len() == HISTORY_LEN);
         self.history.get_or_init(|| {
             saved.unwrap_or_else(|| {
                 let new = self.ctx.hub.rng().letters(HISTORY_LEN);
@@ -112,6 +113,11 @@ impl Assets {
         let (group, content) = (identity.group.clone(), self.encoded(identity));
         self.node.shared_logs().save_note(&group, Note::Identity, &content);
         let fs = self.ctx.hub.env.fs();
+        // With `always`, a majority has synced the assignment before any server applies it.
+        let is_saved = |dir: &Path| fs.read(&dir.join(IDENTITY)).is_ok_and(|it| it == content);
+        if !self.ctx.options.load().sync_always && !dir.is_none_or(is_saved) {
+            self.node.shared_logs().sync();
+        }
         if let Some(path) = dir.map(|dir| dir.join(IDENTITY))
             && !fs.read(&path).is_ok_and(|saved| saved == content)
             && let Err(e) = fs.replace(&path, &content, MODE)

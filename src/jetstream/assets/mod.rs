@@ -12,8 +12,9 @@
 //! | `unconfirmed.rs` | streams with one replica wait for a meta leader after a restart |
 //! | `failures.rs` | assignments that this server could not carry out |
 //! | `orphans.rs` | streams on disk that the table does not assign to this server |
-//! | `migration/`, `legacy.rs` | the group leader's part in a move or scaling |
+//! | `migration.rs`, `legacy.rs` | the group leader's part in a move or scaling |
 //! | `restoring.rs` | restores in a cluster |
+//! | `progress.rs` | how much of a stream other servers have stored |
 //! | `takeover.rs` | asking leaders without a group's extensions to step down |
 //! | `usage.rs` | account usage on other servers |
 
@@ -25,6 +26,7 @@ mod legacy;
 mod migration;
 pub mod open;
 mod orphans;
+mod progress;
 mod reconcile;
 pub mod reopen;
 mod restore;

@@ -21,6 +21,12 @@ use std::sync::Arc;
 /// Opens the streams that are on disk. Blocks.
 pub fn recover_streams(js: &Arc<JsAccount>) {
     let (log, account) = (&js.ctx.hub.log, &js.account.name);
+    for name in js.find_lost_streams() {
+        log.warn(format_args!(
+            "Stream '{account} > {name}' is lost: its folder is missing. Restore it, create it again, or delete it"
+        ));
+        js.lost_streams.lock().insert(name);
+    }
     let found = match js.ctx.hub.env.fs().read_dir(&js.dir()) {
         Ok(found) => found,
         Err(e) if e.kind() == ErrorKind::NotFound => return,
@@ -69,11 +75,15 @@ pub(super) fn recover_stream(js: &Arc<JsAccount>, dir: &Path) -> Result<(), Stri
     Ok(())
 }
 
-/// Deletes a single server's stream, also one that a damaged configuration has kept closed. Blocks.
+/// Deletes a single server's stream, also one that is lost, or that a damaged configuration has kept closed.
+/// Blocks.
 ///
 /// # Errors
 /// If the stream does not exist, or on an I/O error.
 pub fn delete_stream(js: &JsAccount, name: &str) -> Result<(), ApiError> {
+    if js.forget_lost_stream(name).map_err(errors::stream_delete)? {
+        return Ok(());
+    }
     match has_damaged_config(js, name) {
         true => remove_folder(&js.ctx, &js.stream_dir(name)).map_err(errors::stream_delete),
         false => js.delete_stream(name),
@@ -137,7 +147,10 @@ pub(super) fn create(
         return Ok(stream);
     }
     let store = Store::create(account, &config, created).map_err(failed)?;
-    Ok(Stream::start(account, config, created, store))
+    let stream = Stream::start(account, config, created, store);
+    // A manifest lists consumers if the folder of this very stream was lost.
+    stream.manifest().inspect(|manifest| _ = stream.note_lost_consumers(manifest.consumers()));
+    Ok(stream)
 }
 
 /// Logs why a stream's store cannot be created, and returns the client's error.
@@ -174,6 +187,7 @@ pub(super) fn recover(account: &Arc<JsAccount>, dir: &Path) -> Result<Arc<Stream
     }
     let stream = Stream::start(account, config, created, store);
     stream.recover_consumers();
+    stream.scrub_only_copy();
     Ok(stream)
 }
 
@@ -195,7 +209,7 @@ pub(super) fn offline_on_disk(account: &JsAccount, dir: &Path) -> Option<Offline
         };
         let Ok(info) = FileConsumerInfo::decode(&meta.content) else { continue };
         let level = metadata::unsupported_level(&info.config.metadata);
-        let also = &["Created", "Name"];
+        let also = &["Created", "Name", FileConsumerInfo::FENCE];
         if let Some(reason) = offline::reason::<ConsumerConfig>(&meta.content, also, level) {
             consumers.insert(consumer.to_owned(), reason);
         }

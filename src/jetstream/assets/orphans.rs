@@ -12,12 +12,13 @@ use crate::base::sorted::SortedSet;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::consumer::StreamExt;
-use crate::jetstream::plan::assignment::{RaftGroup, StreamAssignment};
+use crate::jetstream::plan::assignment::{Assigned, RaftGroup, StreamAssignment};
 use crate::jetstream::plan::placement::group_name;
 use crate::jetstream::plan::stream_config::check_new;
 use crate::jetstream::plan::table::{Change, Table};
 use crate::jetstream::stream::JsAccount;
 use crate::jetstream::stream::configure::remove_folder;
+use crate::jetstream::stream::losses::release_folder;
 use crate::model::StreamConfig;
 use crate::store::file::{layout, spelling};
 use std::io;
@@ -66,6 +67,7 @@ impl Assets {
             .hub
             .log
             .warn(format_args!("Detected orphan '{account} > {name}', keeping it in {to:?}"));
+        release_folder(&self.ctx, dir)?;
         fs.create_dir_all(&place).and_then(|()| fs.rename(dir, &to))?;
         self.ctx.log.forget(dir).map(|()| to)
     }
@@ -232,6 +234,13 @@ impl Assets {
                 self.discard_replica(table, self.saved_identity(&dir), discard)?;
                 // The folder may have been in their way.
                 namesakes.iter().for_each(|other| self.reconcile_with_consumers(account, other));
+            }
+        }
+        // No stream opens the manifest of one that was both lost and deleted.
+        for name in account.find_lost_streams() {
+            let is_here = |one: &Assigned| one.stream.group.has(self.node.id);
+            if !table.get(account_name, &name).is_some_and(is_here) && !account.uses_folder(&name) {
+                release_folder(&self.ctx, &account.stream_dir(&name))?;
             }
         }
         if adopts && is_done {

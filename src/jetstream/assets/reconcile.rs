@@ -2,7 +2,7 @@
 //! consumers.
 
 use super::identity::stored_creation;
-use super::{Assets, open};
+use super::{Assets, failures, open};
 use crate::base::json;
 use crate::jetstream::common::response;
 use crate::jetstream::common::subjects::{CONSUMER_RESULT, STREAM_RESULT};
@@ -16,6 +16,7 @@ use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::meta_state::Previous;
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::table::Change;
+use crate::jetstream::stream::losses::manifests;
 use crate::jetstream::stream::{JsAccount, Stream};
 use crate::model::{StorageType, StreamConfig};
 use crate::store::file::{consumer_store, layout};
@@ -232,7 +233,7 @@ impl Assets {
         before: Option<&Previous>,
     ) -> Result<(), ApiError> {
         let outcome = self.try_apply_stream(account, assigned, before);
-        self.failures.note([&account.account.name, &assigned.stream.config.name, ""], &outcome);
+        self.note_attempt([&account.account.name, &assigned.stream.config.name, ""], &outcome);
         outcome
     }
 
@@ -380,7 +381,7 @@ impl Assets {
         let is_full = usize::try_from(options.limits.max_ha_assets)
             .is_ok_and(|max| max > 0 && self.node.groups.count() > max);
         match is_full && old.is_none() && assignment.group.is_replicated() {
-            true => Err(errors::stream_create("system limit reached")),
+            true => Err(failures::too_many_groups()),
             false => Ok(()),
         }
     }
@@ -465,6 +466,18 @@ impl Assets {
                 Err(e) => return Err(errors::stream_create(e)),
             }
             self.set_aside(account_name, &dir).map_err(errors::stream_create)?;
+        } else if !is_new && group.peers.len() == 1 && config.storage == StorageType::File {
+            self.ctx.hub.log.warn(format_args!(
+                "Stream '{account_name} > {}' has one replica and no folder, so it begins without messages. Unless \
+                 it was assigned while this server was down, they are lost",
+                config.name
+            ));
+            let is_known = manifests(&self.ctx, account_name).lists(&config.name);
+            let stream = open::create(account, assignment.running_config(), *created)?;
+            if !is_known {
+                stream.note_unknown_loss();
+            }
+            return Ok(stream);
         }
         open::create(account, assignment.running_config(), *created)
     }
@@ -514,7 +527,7 @@ impl Assets {
         before: Option<&Previous>,
     ) -> Result<(), ApiError> {
         let outcome = self.try_apply_consumer(stream, assignment, before);
-        self.failures.note([assignment.account(), &stream.name, &assignment.name], &outcome);
+        self.note_attempt([assignment.account(), &stream.name, &assignment.name], &outcome);
         outcome
     }
 
@@ -558,11 +571,17 @@ impl Assets {
         }
         // Before the consumer joins its group, which may ask for its admission at once.
         let note = || stream.replica().inspect(|replica| replica.note_consumers(stream));
+        let old = before.and_then(|before| before.consumer.as_ref());
+        let is_requested = before.is_some()
+            && !assignment.reply.is_empty()
+            && old.is_none_or(|old| old.reply != assignment.reply);
+        if is_requested || !is_member {
+            stream.forget_lost_consumer(name);
+        }
         if !is_member {
             note();
             return Ok(());
         }
-        let old = before.and_then(|before| before.consumer.as_ref());
         let config = assignment.named_config();
         let (consumer, _hold) = match stream.consumer(name) {
             Ok(consumer) if *consumer.config() == config => (consumer, None),
@@ -581,6 +600,10 @@ impl Assets {
             }
         };
         note();
+        if assignment.group.is_replicated() {
+            // Its group has the state.
+            stream.forget_lost_consumer(name);
+        }
         consumer.set_nameless(consumer_config::name(&assignment.config).is_empty());
         if let Some(replica) = consumer.replica() {
             let is_asked = old.is_some_and(|old| old.reply != assignment.reply);
@@ -606,6 +629,7 @@ impl Assets {
     fn remove_consumer(&self, account: &Arc<JsAccount>, gone: &ConsumerAssignment) {
         let mut unopened = Ok(());
         let consumer = account.stream(&gone.stream).and_then(|stream| {
+            stream.forget_lost_consumer(&gone.name);
             // A consumer that could not be opened still has files, and holds messages back.
             if stream.is_unopened(&gone.name) {
                 let warn = |error: &_| self.warn(&account.account.name, &gone.stream, error);

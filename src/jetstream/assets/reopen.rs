@@ -1,4 +1,5 @@
-//! Opens a stream again that an error of the disk has stopped, by the code of a start. It tries until that works.
+//! Opens a stream again that an error of the disk has stopped or kept from opening, by the code of a start.
+//! It tries until that works.
 
 use super::accounts::EnabledAccounts;
 use super::reconcile::close;
@@ -43,12 +44,12 @@ fn reopen_all(
         let failed = account.streams().into_iter().filter(|stream| stream.has_disk_error());
         closed.extend(failed.map(|stream| (account.account.name.clone(), stream.name.clone())));
     }
+    closed.extend(assets.iter().flat_map(|assets| assets.failures.of_stores()));
     closed.retain(|(account, name)| {
         let Some(js) = accounts.get(account) else { return false };
-        js.ctx
-            .hub
-            .log
-            .info(format_args!("Opening stream '{account} > {name}' again after its write error"));
+        js.ctx.hub.log.info(format_args!(
+            "Opening stream '{account} > {name}' again after an error of its files"
+        ));
         match assets {
             Some(assets) => !assets.reopen(&js, name),
             None => !reopen_alone(&js, name),

@@ -3,18 +3,22 @@
 //!
 //! An upstream server only takes the archive once the group has elected it, so the others join at
 //! once. This server takes it alone and then scales up, so that no empty replica can lead in the
-//! meantime. The client gets its last response when the stream and its consumers have leaders.
+//! meantime. The client gets its last response when a majority has the messages, and the meta group
+//! the consumers.
 
+use super::progress::Progress;
 use super::{Assets, upload};
 use crate::base::limits::UNAPPLIED_BYTES_MAX;
 use crate::base::sorted::Sort as _;
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::consumer::{Consumer, StreamExt};
+use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::AdvisoryClient;
 use crate::jetstream::group::Group;
 use crate::jetstream::plan::assignment::{
     Assigned, ConsumerAssignment, RaftGroup, StreamAssignment, consumer_replicas,
 };
+use crate::jetstream::plan::migration::Asset;
 use crate::jetstream::plan::placement::group_name;
 use crate::jetstream::plan::table::Change;
 use crate::jetstream::plan::table_size;
@@ -30,9 +34,12 @@ const INTEREST_LEAD: Duration = Duration::from_millis(100);
 const FORWARD_AGAIN: Duration = Duration::from_secs(2);
 /// The longest wait for one step of a restore with very many consumers.
 const STEP_MAX: Duration = Duration::from_secs(60);
-/// How long the last response waits for leaders, and the polling interval. The total is under the
-/// clients' request timeout.
-const LEADERS: (Duration, u16) = (Duration::from_millis(10), 300);
+/// The pause between two looks at the progress of a restore grows from the first time to the second.
+const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+/// The last response is an error once the copying has made no progress for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// How long it then waits for leaders. Clients use the stream and its consumers at once, or try again.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// Whether a stream and its consumers on this server all have a leader, here or elsewhere.
 fn has_leaders(stream: &Stream) -> bool {
@@ -87,7 +94,8 @@ impl Assets {
             }
             assets.ctx.hub.env.clock().sleep(INTEREST_LEAD).await;
             assignment.request().send(&account, "stream_restore", Ok(answer));
-            let ended = restore.run().await;
+            let mut ended = restore.run().await;
+            let last_seq = ended.stream.as_ref().map(|stream| stream.state().last_seq);
             let changes = assets.end_restore(&account, Arc::new(done), ended.stream.clone());
             let assigning = account.counts.assigning.hold();
             assets.forward_in_steps(&account, changes.clone()).await;
@@ -96,21 +104,87 @@ impl Assets {
                 repeated.await;
                 drop(assigning);
             });
-            assets.await_end(&account, &assignment.config.name, &changes).await;
+            if let Some(last_seq) = last_seq
+                && let Err(error) =
+                    assets.await_majority(&account, &assignment, last_seq, &changes).await
+            {
+                ended.fail(error);
+            } else {
+                assets.await_leaders(&account, &assignment.config.name, &changes).await;
+            }
             ended.respond();
         });
     }
 
-    /// Waits a while until the changes that end a restore have applied, and the stream and its
-    /// consumers have leaders. Clients use them right after the response, or try again.
-    async fn await_end(&self, account: &JsAccount, name: &str, changes: &[Change]) {
-        for _ in 0..LEADERS.1 {
-            let is_over = !changes.iter().any(|change| self.restore_awaits(account, change))
-                && account.stream(name).ok().is_none_or(|stream| has_leaders(&stream));
-            if is_over || self.ctx.tasks.is_cancelled() {
+    /// Waits until the `changes` that end a restore have applied, and a majority of the stream's servers has
+    /// its messages up to `last_seq`.
+    ///
+    /// # Errors
+    /// If that makes no progress, or the stream is deleted meanwhile.
+    async fn await_majority(
+        &self,
+        account: &JsAccount,
+        restored: &StreamAssignment,
+        last_seq: u64,
+        changes: &[Change],
+    ) -> Result<(), ApiError> {
+        let clock = self.ctx.hub.env.clock();
+        let (account_name, name) = (&account.account.name, &restored.config.name);
+        let (began, mut best) = (clock.now(), (0, 0));
+        let mut progressed = began;
+        while clock.now().since(progressed) < STALLED_AFTER && !self.ctx.tasks.is_cancelled() {
+            let now =
+                self.node.stream(account_name, name).filter(|now| now.created == restored.created);
+            let now =
+                now.ok_or_else(|| errors::stream_restore("the stream was deleted meanwhile"))?;
+            let applied = changes.iter().filter(|it| !self.restore_awaits(account, it)).count();
+            let mut stored = Vec::new();
+            if applied == changes.len() {
+                stored = self.stored_by_others(account, &now).await;
+                let copies = 1 + stored.iter().filter(|seq| **seq >= last_seq).count();
+                if copies > now.replicas().min(now.group.peers.len()) / 2 {
+                    return Ok(());
+                }
+            }
+            let reached = (applied, stored.into_iter().max().unwrap_or(0));
+            if reached > best {
+                (best, progressed) = (reached, clock.now());
+            }
+            clock.sleep((clock.now().since(began) / 8).clamp(LOOK_EVERY.0, LOOK_EVERY.1)).await;
+        }
+        Err(errors::stream_restore(
+            "no majority of the stream's servers has it yet; keep the archive until its replicas are current",
+        ))
+    }
+
+    /// The last sequence of a stream on each other server of its group that answers.
+    async fn stored_by_others(&self, account: &JsAccount, stream: &StreamAssignment) -> Vec<u64> {
+        let (account_name, name) = (account.account.name.clone(), stream.config.name.clone());
+        let group = account.stream(&name).ok().and_then(|stream| stream.group());
+        let asset = Asset { account: account_name, stream: name, consumer: String::new() };
+        let mut peers = stream.group.ids();
+        // Only a leader hears from all members. The request to a dead one would hold up the others.
+        if let Some(group) = group.filter(|group| group.status().is_leader) {
+            peers = group.responsive_peers(&peers);
+        }
+        let (mut progress, mut stored) = (Progress::default(), Vec::new());
+        for peer in peers.into_iter().filter(|peer| *peer != self.node.id) {
+            stored.extend(progress.last_seq(&self.node, &peer.to_string(), &asset).await);
+        }
+        stored
+    }
+
+    /// Waits a while until the changes that end a restore have applied, and the stream and its consumers have leaders.
+    async fn await_leaders(&self, account: &JsAccount, name: &str, changes: &[Change]) {
+        let clock = self.ctx.hub.env.clock();
+        let end = clock.now().after(LEADER_WAIT);
+        while clock.now() < end && !self.ctx.tasks.is_cancelled() {
+            if !changes.iter().any(|change| self.restore_awaits(account, change))
+                && account.stream(name).ok().is_none_or(|stream| has_leaders(&stream))
+            {
                 return;
             }
-            self.ctx.hub.env.clock().sleep(LEADERS.0).await;
+            clock.sleep(LOOK_EVERY.0).await;
         }
     }
 
@@ -147,7 +221,7 @@ impl Assets {
                 if clock.now() >= end || self.ctx.tasks.is_cancelled() {
                     return;
                 }
-                clock.sleep(LEADERS.0).await;
+                clock.sleep(LOOK_EVERY.0).await;
             }
             changes.retain(|change| self.restore_awaits(account, change));
         }

@@ -210,6 +210,11 @@ impl Restore {
 }
 
 impl Ended {
+    /// Makes the response an error, although the archive was read.
+    pub fn fail(&mut self, error: ApiError) {
+        self.answer = Err(error);
+    }
+
     /// Responds to the last chunk.
     pub fn respond(self) {
         // The client may ask for its next stream as soon as it has the response.

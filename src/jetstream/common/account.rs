@@ -1,9 +1,10 @@
 //! What the streams, consumers and requests of one account share.
 
-use super::log::{Output, Sender};
+use super::log::{Output, Sender, WRITTEN};
 use super::overhead::Overhead;
 use super::questions::Questions;
 use super::request::Queue;
+use crate::base::fs::WriteBehind;
 use crate::base::histogram::Underway;
 use crate::base::limits::{ACCOUNT_THREADS_MAX, MAX_PARKED_BYTES};
 use crate::base::share::ThreadShare;
@@ -149,13 +150,41 @@ impl AccountContext {
         posts: Posts,
         acks: Underway,
     ) {
+        self.send_after((position, None), posts, acks);
+    }
+
+    /// Like [`AccountContext::send_after_sync`], but once the queued writes are made. If those to `files` fail,
+    /// nothing is sent.
+    pub(in crate::jetstream) fn send_after_writes(
+        &self,
+        files: Option<WriteBehind>,
+        posts: Posts,
+        acks: Underway,
+    ) {
+        self.send_after((WRITTEN, files), posts, acks);
+    }
+
+    fn send_after(
+        &self,
+        (position, files): (u64, Option<WriteBehind>),
+        posts: Posts,
+        acks: Underway,
+    ) {
         if posts.is_empty() {
             return;
         }
         let mut held = self.counts.parked.hold();
         held.set(posts.bytes() + PARKED_OVERHEAD);
         let (sender, by) = (Sender::Account(self.account.id.into()), self.endpoint().clone());
-        self.ctx.send_after_sync(Output { position, sender, by, posts, acks, held: Some(held) });
+        self.ctx.send_after_sync(Output {
+            position,
+            sender,
+            by,
+            posts,
+            acks,
+            held: Some(held),
+            files,
+        });
     }
 
     /// Whether so much of its output waits for a sync that it must cause no more.

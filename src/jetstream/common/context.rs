@@ -39,6 +39,9 @@ const ELECTION_THREADS: usize = 32;
 /// The maximum number of groups that transfer their leadership at the same time. More elections would
 /// delay each other's heartbeats.
 const TRANSFERS_MAX: usize = 32;
+/// The maximum number of replicas that work on a blocking thread at the same time. Further ones would only wait
+/// for the disk or the lock of the subscriptions.
+const REPLICA_THREADS: usize = 16;
 /// The maximum number of threads that write snapshots, and that compare replicas.
 const SNAPSHOT_THREADS: usize = 16;
 const COMPARISON_THREADS: usize = 4;
@@ -88,7 +91,7 @@ pub struct Context {
     pub(in crate::jetstream) block_writers: ThreadShare,
     /// The bytes that are queued for the blocks of all streams.
     pub(in crate::jetstream) queued_writes: Arc<Tally>,
-    /// Is notified when a write error has stopped a stream.
+    /// Is notified when an error of the disk has stopped a stream, or kept it from opening.
     pub(in crate::jetstream) stream_failed: Notify,
     /// Writes the files of consumers.
     pub(crate) consumer_syncs: ConsumerSyncs,
@@ -96,7 +99,9 @@ pub struct Context {
     pub elections: ThreadShare,
     /// Places for the leadership transfers of all groups.
     pub(in crate::jetstream) transfers: ThreadShare,
-    /// Threads for their snapshots.
+    /// Threads that replicas take in turns: to change their role, load a snapshot, catch up or serve a catch-up.
+    pub(in crate::jetstream) replicas: ThreadShare,
+    /// Threads for the snapshots of all groups.
     pub(in crate::jetstream) snapshots: ThreadShare,
     /// Threads for the comparisons of all replicas.
     pub(in crate::jetstream) comparisons: ThreadShare,
@@ -195,6 +200,7 @@ impl Context {
             commits: CommitPool::new(tasks, COMMIT_THREADS),
             elections: ThreadShare::new(tasks, ELECTION_THREADS),
             transfers: ThreadShare::new(tasks, TRANSFERS_MAX),
+            replicas: ThreadShare::new(tasks, REPLICA_THREADS),
             snapshots: ThreadShare::new(tasks, SNAPSHOT_THREADS),
             comparisons: ThreadShare::new(tasks, COMPARISON_THREADS),
             scrubbing: tokio::sync::Mutex::default(),

@@ -111,7 +111,7 @@ impl Deadlines {
 
     /// Calls the owners of deadlines as they come due, forever.
     pub async fn run(self: &Arc<Self>, hub: &Arc<Hub>, tasks: &TaskScope) {
-        let clock = hub.env.clock();
+        let (clock, disk) = (hub.env.clock(), hub.env.disk());
         loop {
             let now = clock.now();
             let mut turn = now;
@@ -122,7 +122,8 @@ impl Deadlines {
                 (due, queue.due.first_key_value().map(|((at, _), _)| *at))
             };
             for (_, owner) in due {
-                if let Some(lane) = owner.upgrade().and_then(|it| Some((it.lane()?, it.disk_use())))
+                if let Some(lane) =
+                    owner.upgrade().and_then(|it| Some((it.lane()?, disk.present(it.disk_use()))))
                     && self.line_up(&lane, owner)
                 {
                     tasks.spawn_abortable(self.clone().serve(hub.clone(), lane));

@@ -7,10 +7,13 @@
 //! Before that, it brings the files that lag behind the log up to date, without a sync. So after a mere kill they
 //! have all that was acknowledged, and upstream's server can start on the store of a single server.
 //!
+//! Early acknowledgements wait in the same queue, but only for the writes ([`WRITTEN`]).
+//!
 //! After an error the job tries again, and the output goes on waiting.
 
 use super::context::{Context, concerns_all_streams};
 use crate::base::disk::DiskUse;
+use crate::base::fs::WriteBehind;
 use crate::base::histogram::Underway;
 use crate::base::host::cache_id;
 use crate::base::lock::{Mutex, Rank};
@@ -39,6 +42,8 @@ const SYNC_DELAY_MIN: Duration = Duration::from_millis(10);
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// The time from a write to the sync of its file, which lets the log drop its record.
 pub const CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
+/// The position of output that waits until the changes so far are written, but not for their sync.
+pub const WRITTEN: u64 = 0;
 
 /// The log of a running server. A single server has none if there was no room for one.
 #[derive(Debug)]
@@ -59,6 +64,8 @@ struct Queue {
     wanted: u64,
     is_syncing: bool,
     is_releasing: bool,
+    /// Whether [`WRITTEN`] was asked for since the releasing job last looked.
+    wants_writes: bool,
     is_closed: bool,
     /// The last pause after a failed sync.
     pause: Duration,
@@ -86,6 +93,8 @@ pub struct Output {
     pub acks: Underway,
     /// Its part in a budget.
     pub held: Option<Held>,
+    /// The files that must have taken their writes. It is dropped if they have not.
+    pub files: Option<WriteBehind>,
 }
 
 /// Whose output it is. Messages that leave together also wait together for a congested route, so accounts share
@@ -200,6 +209,19 @@ impl Context {
             // The output's work may take locks when it is dropped.
             return drop(queue);
         }
+        if position == WRITTEN {
+            queue.waiting.extend(output);
+            queue.wants_writes = true;
+            let is_first = !std::mem::replace(&mut queue.is_releasing, true);
+            drop(queue);
+            if is_first {
+                let ctx = self.clone();
+                self.tasks.spawn_blocking(move || {
+                    ctx.log.wal().into_iter().for_each(|wal| ctx.release(wal))
+                });
+            }
+            return;
+        }
         if let Some(output) = output {
             // The sender's next output must wait behind this one.
             self.log.released.fetch_min(position.saturating_sub(1), Ordering::AcqRel);
@@ -253,6 +275,10 @@ impl Context {
         loop {
             let mut queue = self.log.queue.lock();
             let synced = wal.synced();
+            queue.wants_writes = false;
+            // Later output may depend on writes that are queued meanwhile.
+            let mut due: Vec<_> =
+                queue.waiting.extract_if(.., |it| it.position <= synced).collect();
             if !queue.lagging.is_empty() {
                 let mut lagging = std::mem::take(&mut queue.lagging);
                 drop(queue);
@@ -260,19 +286,28 @@ impl Context {
                 queue = self.log.queue.lock();
                 queue.lagging.append(&mut lagging);
             }
-            let mut due: Vec<_> =
-                queue.waiting.extract_if(.., |it| it.position <= synced).collect();
-            let first = due.iter().map(|output| output.position).min();
-            self.log
-                .released
-                .store(first.map_or(synced, |it| it.saturating_sub(1)), Ordering::Release);
+            let positions = due.iter().chain(&queue.waiting).map(|it| it.position);
+            let first =
+                positions.filter(|position| (WRITTEN + 1..=synced).contains(position)).min();
+            self.log.released.store(first.map_or(synced, |it| it - 1), Ordering::Release);
             // A sync that has ended meanwhile has left its output to this job.
-            let goes_on = first.is_some() || wal.synced() > synced;
+            let goes_on =
+                !due.is_empty() || first.is_some() || queue.wants_writes || wal.synced() > synced;
             queue.is_releasing = goes_on;
             drop(queue);
             if !goes_on {
                 return;
             }
+            let has_entries =
+                |it: &Output| it.position == WRITTEN && matches!(it.sender, Sender::Groups(_));
+            if due.iter().any(has_entries)
+                && let Err(error) = wal.flush_unless_synced()
+            {
+                // Such a log takes no more.
+                self.ends_after(wal, error);
+                due.retain(|it| !has_entries(it));
+            }
+            due.retain(|it| !it.files.as_ref().is_some_and(WriteBehind::has_failed));
             due.order_by_key(|output| output.sender);
             for some in due.chunk_by_mut(|one, next| one.sender == next.sender) {
                 if catch_unwind(AssertUnwindSafe(|| self.send_together(some))).is_err() {

@@ -44,7 +44,7 @@ impl Consumer {
         let is_stale = left.is_none();
         if is_stale || state.core.num_waiting() > 0 {
             drop(state);
-            self.publish(|posts| match is_stale {
+            self.publish(|posts| match is_stale && !self.is_held_up() {
                 true => self.refresh(posts),
                 false => {
                     self.state.lock().core.forget_gone(&mut Out::new(self, &self.account, posts));

@@ -178,6 +178,19 @@ impl Consumer {
     /// The consumer's information. Must not be called during a delivery.
     pub fn info(self: &Arc<Self>) -> ConsumerInfo {
         self.publish(|posts| self.refresh(posts));
+        self.last_info()
+    }
+
+    /// Like [`Consumer::info`], for monitoring: while the disk holds its stream up, it keeps the last counts.
+    pub fn recent_info(self: &Arc<Self>) -> ConsumerInfo {
+        if self.is_held_up() { self.last_info() } else { self.info() }
+    }
+
+    pub(super) fn is_held_up(&self) -> bool {
+        self.stream.upgrade().is_some_and(|stream| stream.is_held_up())
+    }
+
+    fn last_info(self: &Arc<Self>) -> ConsumerInfo {
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
         let stream = self.stream.upgrade();
         let cluster = self.cluster_info();

@@ -1,5 +1,6 @@
 //! Opens, finds and removes the files of a consumer.
 
+use crate::base::sorted::SortedSet;
 use crate::jetstream::common::account::AccountContext;
 use crate::jetstream::stream::Stream;
 use crate::model::{
@@ -12,7 +13,7 @@ use crate::store::file::files::FileError;
 use crate::store::file::{files, layout, spelling};
 use crate::store::stream::StoreError;
 use std::fmt::Display;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 /// Whether a consumer lives in memory, without files.
@@ -44,6 +45,10 @@ pub(super) fn open(
     is_recovered: bool,
 ) -> Result<FileConsumerStore, String> {
     let mut kept = open_sound(stream, info)?;
+    // A client expects any other consumer to vanish.
+    if let Some(manifest) = stream.manifest().filter(|_| !info.config.durable_name.is_empty()) {
+        kept.list_in(manifest).map_err(|e| e.to_string())?;
+    }
     if !kept.has_state()
         && let Some(stream_seq) = start_after_loss(stream, info, is_recovered)
     {
@@ -59,7 +64,10 @@ pub(super) fn open(
 /// skip the messages that came since its creation. Blocks.
 fn start_after_loss(stream: &Stream, info: &FileConsumerInfo, is_recovered: bool) -> Option<u64> {
     let (fs, dir) = (stream.ctx.hub.env.fs(), stream.dir()?);
-    let was_damaged = || consumer_store::has_state_aside(fs, &dir, &info.name);
+    let was_damaged = || {
+        stream.has_lost_consumer(&info.name)
+            || consumer_store::has_state_aside(fs, &dir, &info.name)
+    };
     match info.config.deliver_policy {
         DeliverPolicy::New if is_recovered || was_damaged() => {
             let first = stream.lock().store.get_mut().seq_from_time(info.created.unix_ns());
@@ -122,12 +130,40 @@ pub(super) fn state(kept: &FileConsumerStore) -> Option<ConsumerState> {
 /// A consumer's name, and its configuration or why that is unreadable.
 type Found = (String, Result<FileConsumerInfo, String>);
 
-/// The consumers that a stream has on disk; `None` if they cannot be listed. Blocks.
-pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
+/// Ends the deletions of consumers that a crash has interrupted. Blocks.
+fn finish_deletions(stream: &Stream, dir: &Path) -> io::Result<()> {
+    let fs = stream.ctx.hub.env.fs();
+    if let Some(manifest) = stream.manifest() {
+        let mut names = manifest.consumers();
+        names.retain(|name| consumer_store::is_being_deleted(fs, dir, name));
+        names.iter().try_for_each(|name| manifest.release_consumer(name, true))?;
+    }
+    consumer_store::remove_deleted(fs, dir)
+}
+
+/// Reports the consumers that the manifest lists, but that were not `found`. Returns those for which the stream
+/// has to keep its messages. Blocks.
+fn find_lost(stream: &Stream, found: &[consumers::Consumer]) -> Vec<String> {
+    let (Some(manifest), fs) = (stream.manifest(), stream.ctx.hub.env.fs()) else {
+        return Vec::new();
+    };
+    let found = SortedSet::from_iter(found.iter().map(|it| &*it.name));
+    // Some disks list all names in lower case.
+    let has_files = |name: &str| {
+        stream.consumer_dir(name).is_some_and(|dir| fs.metadata(&dir.join(layout::META)).is_ok())
+    };
+    let mut lost = manifest.consumers();
+    lost.retain(|name| !found.contains(&**name) && !has_files(name));
+    stream.note_lost_consumers(lost)
+}
+
+/// The consumers that a stream has on disk, and the names of those that it waits for because their files are
+/// missing; `None` if they cannot be listed. Blocks.
+pub(super) fn find(stream: &Stream) -> Option<(Vec<Found>, Vec<String>)> {
     let account = stream.account.upgrade()?;
     let (fs, log) = (stream.ctx.hub.env.fs(), &stream.ctx.hub.log);
     let dir = account.stream_dir(&stream.name);
-    if let Err(e) = consumer_store::remove_deleted(fs, &dir) {
+    if let Err(e) = finish_deletions(stream, &dir) {
         log.warn(format_args!("Deleted consumers of stream '{}' are left: {e}", stream.name));
     }
     let keys = stream.ctx.keys(&account.account.name);
@@ -182,7 +218,9 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
         let is_empty = found.info.is_err()
             && len(layout::META) == Some(0)
             && len(layout::META_SUM).is_none_or(|len| len == 0);
-        if is_empty {
+        // One that the manifest lists was on the disk, and is reported as lost.
+        let is_listed = || stream.manifest().is_some_and(|it| it.consumers().contains(&found.name));
+        if is_empty && !is_listed() {
             log.warn(format_args!(
                 "Consumer '{} > {}' was not on the disk yet when the machine stopped; create it again",
                 stream.name, found.name
@@ -191,13 +229,13 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
         is_empty && consumer_store::delete_folder(fs, &folder).is_ok()
     };
     match consumers::consumers(fs, &dir, &stream.name, keys.as_deref()) {
-        Ok(found) => Some(
-            found
-                .into_iter()
-                .filter(|found| !is_unfinished(found) && !is_replaced(found) && !is_removed(found))
-                .map(|found| (found.name, found.info.map_err(|e| e.to_string())))
-                .collect(),
-        ),
+        Ok(mut found) => {
+            found.retain(|found| !is_unfinished(found) && !is_removed(found));
+            let lost = find_lost(stream, &found);
+            found.retain(|found| !is_replaced(found));
+            let found = found.into_iter().map(|it| (it.name, it.info.map_err(|e| e.to_string())));
+            Some((found.collect(), lost))
+        }
         Err(e) => {
             log.error(format_args!("Consumers of stream '{}' cannot be read: {e}", stream.name));
             None

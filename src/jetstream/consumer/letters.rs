@@ -17,8 +17,8 @@ use std::sync::{Arc, Weak};
 /// those of NATS, and the others could pass for the letter's own.
 pub(super) const PREFIXES: [&[u8]; 2] = [b"Dlq-", b"Nats-"];
 
-/// No stream takes a message with more than 65,535 bytes of headers. The rest is for the last ones.
-const HEADERS_MAX: usize = 65_535 - 128;
+/// No stream takes more headers from a publisher. The rest is for the last ones, and for the prefix of the subject.
+const HEADERS_MAX: usize = crate::base::limits::PUBLISHED_HEADERS_MAX - 1024;
 
 /// Receives the answers to a consumer's letters, until it is dropped.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ fn letter_headers(
             key.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix))
         };
         match PREFIXES.iter().any(has) {
-            _ if block.len() + line.len() > HEADERS_MAX => dropped += 1,
+            _ if block.len() + line.len() + message.subject().len() > HEADERS_MAX => dropped += 1,
             true => headers::append(&mut block, &[PREFIXES[0], key].concat(), value),
             false => headers::append(&mut block, key, value),
         }
@@ -117,7 +117,7 @@ fn letter_headers(
 
 impl Service for DeadLetterInbox {
     fn disk_use(&self) -> DiskUse {
-        self.consumer.upgrade().map_or(DiskUse::Never, |consumer| consumer.disk_use)
+        self.consumer.upgrade().map_or(DiskUse::Never, |consumer| consumer.steps.disk_use())
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {

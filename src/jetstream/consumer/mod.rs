@@ -58,7 +58,6 @@ pub use replica::Replica;
 pub(in crate::jetstream) use {self::core::LETTER_PREFIX, revived::revived_headers};
 
 use crate::base::Mono;
-use crate::base::disk::DiskUse;
 use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tally::Held;
@@ -103,8 +102,6 @@ pub struct Consumer {
     /// The broker endpoint that publishes the consumer's messages.
     endpoint: Arc<Endpoint>,
     steps: Steps,
-    /// Whether work under its lock may wait for the disk.
-    disk_use: DiskUse,
     /// The number of [`Hold`]s.
     holds: AtomicU32,
     /// The server chose the name.
@@ -209,9 +206,9 @@ impl Consumer {
     /// Opens a stream's consumers from disk. Also returns the names of those that did not open.
     /// `None` if they cannot be listed. Blocks.
     pub fn recover_all(stream: &Arc<Stream>) -> Option<(Vec<Arc<Self>>, Vec<String>)> {
-        let found = keep::find(stream)?;
+        let (found, mut unopened) = keep::find(stream)?;
         let log = &stream.ctx.hub.log;
-        let (mut consumers, mut unopened) = (Vec::with_capacity(found.len()), Vec::new());
+        let mut consumers = Vec::with_capacity(found.len());
         for (name, info) in found {
             let opened = info.and_then(|info| {
                 let kept = keep::open(stream, &info, true)?;
@@ -288,7 +285,6 @@ impl Consumer {
             config: ArcSwap::new(config.clone()),
             endpoint: account.endpoint().clone(),
             steps: Steps::new(me, disk_use),
-            disk_use,
             holds: AtomicU32::new(0),
             is_nameless: AtomicBool::new(false),
             aborted: AtomicBool::new(false),

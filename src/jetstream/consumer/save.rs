@@ -55,7 +55,7 @@ impl LaggingFiles for StateFile {
     fn write(&self, synced: u64) -> bool {
         let mut is_done = true;
         if let Some(consumer) = self.0.upgrade() {
-            consumer.with_store(&mut |kept| kept.overwrite_state(synced).map(|it| is_done = it));
+            consumer.with_store(&mut |kept| kept.write_state(synced).map(|it| is_done = it));
         }
         is_done
     }
@@ -164,7 +164,7 @@ impl Consumer {
         let before = kept.as_ref().and_then(|kept| kept.redo()).map_or(0, |redo| redo.position());
         if !confirm.is_empty()
             && !self.ctx.is_clustered()
-            && kept.as_mut().is_some_and(|kept| kept.plan_overwrite())
+            && kept.as_mut().is_some_and(|kept| kept.plan_write())
         {
             self.ctx.log.write_before_output(Arc::new(StateFile(Arc::downgrade(self))));
         }

@@ -25,8 +25,6 @@ const BOUND_AFTER: Duration = Duration::from_millis(1);
 /// The time between two attempts to remove an inactive consumer. A request to the meta leader may
 /// get lost.
 const REMOVE_AGAIN: Duration = Duration::from_secs(5);
-/// How long each attempt waits for a quorum.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs the consumer through its timer when its deliver subject gets or loses its subscribers.
 #[derive(Debug)]
@@ -60,7 +58,7 @@ impl Watcher for InterestWatch {
 
 impl Timed for Consumer {
     fn disk_use(&self) -> DiskUse {
-        self.disk_use
+        self.steps.disk_use()
     }
 
     fn lane(&self) -> Option<TimerLane> {
@@ -188,11 +186,10 @@ impl Consumer {
     fn request_deletion(&self) {
         let Some(replica) = self.replica().filter(|replica| replica.leads()) else { return };
         // A leader that is cut off does not see the clients of its successor.
-        let confirmed = replica.group().map(|group| group.confirm_read());
-        let clock = self.ctx.hub.env.clock().clone();
+        let confirmed = replica.group().map(|group| group.confirm_leader());
         self.ctx.tasks.spawn_abortable(async move {
             if let Some(confirmed) = confirmed
-                && clock.timeout(CONFIRMED_WITHIN, confirmed).await != Some(Ok(()))
+                && confirmed.await.is_err()
             {
                 return;
             }

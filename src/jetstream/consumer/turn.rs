@@ -42,6 +42,11 @@ impl Steps {
         let step = |delivered| Arc::new(Step { consumer: consumer.clone(), delivered, disk_use });
         Self { woken: step(false), delivered: step(true) }
     }
+
+    /// Whether work under the consumer's lock may wait for the disk.
+    pub(super) fn disk_use(&self) -> DiskUse {
+        self.woken.disk_use
+    }
 }
 
 impl Work for Step {
@@ -74,7 +79,7 @@ impl Work for Step {
 
 impl Work for Consumer {
     fn disk_use(&self) -> DiskUse {
-        self.disk_use
+        self.steps.disk_use()
     }
 
     fn run(self: Arc<Self>, posts: &mut Posts) {

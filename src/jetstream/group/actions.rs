@@ -1,7 +1,7 @@
 //! Carries out the actions of the Raft core.
 
 use super::input::Subjects;
-use super::reads::{self, Reads};
+use super::reads;
 use super::{Event, Group, State};
 use crate::base::Mono;
 use crate::base::disk::DiskUse;
@@ -34,6 +34,10 @@ impl Group {
         }
         // Use `posts` as the outbox, which saves a copy of each entry.
         let (mark, before) = (posts.mark(), posts.bytes());
+        if !state.outbox.is_empty() {
+            // Answers that needed no action of the core.
+            posts.append(std::mem::take(&mut state.outbox));
+        }
         std::mem::swap(&mut state.outbox, posts);
         let done = self.act_all(state, now);
         std::mem::swap(&mut state.outbox, posts);
@@ -50,6 +54,7 @@ impl Group {
         state.release_messages();
         let mut actions = Vec::new();
         loop {
+            self.advance_reads(state, now);
             state.core.take_actions(&mut actions);
             if actions.is_empty() {
                 break;
@@ -160,7 +165,7 @@ impl Group {
                 self.send_entries(state, now, (peer, &to), (first, last), term)?;
             }
             Action::Leader { leader, leading, term } => {
-                state.reads = Reads::default();
+                state.reads.forget_question();
                 state.uncommitted.clear();
                 state.in_flight = None;
                 state.leader_since = leading.then_some(now_ns);
@@ -182,12 +187,7 @@ impl Group {
                 self.name
             )),
             Action::Removed => state.events.add(Event::Removed),
-            // The commits up to the read's index are queued already.
-            Action::Read { round, .. } => {
-                while let Some(reader) = state.reads.pop_confirmed((state.core.term(), round)) {
-                    state.events.add_read(reader);
-                }
-            }
+            Action::Read { round, index } => state.reads.confirm((state.core.term(), round), index),
         }
         Ok(())
     }

@@ -1,12 +1,11 @@
 //! Writes and syncs the log: before each ack, or for a stream periodically if `sync_interval` names a time.
 //!
-//! No thread waits for a sync of the shared log. The messages that follow a vote are held until it
+//! No thread waits for a write or sync of the shared log. The messages that follow a vote are held until it
 //! has ended.
 
 use super::{Group, State};
-use crate::base::disk::DiskUse;
 use crate::broker::{Posts, Work};
-use crate::jetstream::common::log::{Output, Sender};
+use crate::jetstream::common::log::{Output, Sender, WRITTEN};
 use crate::raft::core::Position;
 use std::sync::{Arc, Weak};
 
@@ -20,29 +19,29 @@ pub struct SyncRequest {
     last: Position,
 }
 
-/// Writes a group's entries to the shared log. It runs after all groups have handled a read, so the
-/// first one writes for all.
+/// Tells a group that its entries in memory are saved. It runs after all groups have handled a read.
 #[derive(Debug)]
-pub struct Flusher(pub Weak<Group>, pub DiskUse);
+pub struct Flusher(pub Weak<Group>);
 
 impl Work for Flusher {
-    fn disk_use(&self) -> DiskUse {
-        self.1
-    }
-
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.0.upgrade() else { return };
         group.drive(posts, |state, now| {
             state.awaits_courier = false;
-            let (Some((term, index)), Some(log)) = (state.unsaved.take(), &mut state.log) else {
-                return;
-            };
-            // Entries in memory do not wait for what other groups have to write.
-            match if log.is_in_files() { log.flush() } else { Ok(()) } {
-                Ok(()) => state.core.persisted(now, term, index),
-                Err(error) => group.fail(state, &error),
+            if let Some((term, index)) = state.unsaved.take() {
+                state.core.persisted(now, term, index);
             }
         });
+    }
+}
+
+/// Tells a group that the shared log has written its entries up to this one.
+struct Written(Weak<Group>, Position);
+
+impl Work for Written {
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        let Some(group) = self.0.upgrade() else { return };
+        group.drive(posts, |state, now| state.core.persisted(now, self.1.term, self.1.index));
     }
 }
 
@@ -97,8 +96,13 @@ impl Group {
         let (number, last) = (state.syncs_requested, state.core.last());
         let position = self.logs.wal.position();
         state.awaited.push(SyncRequest { position, number, last });
+        self.run_after(position, Arc::new(Synced(self.dispatcher.group())));
+    }
+
+    /// Has the log's job run `work` once it has reached `position`.
+    fn run_after(&self, position: u64, work: Arc<dyn Work>) {
         let mut posts = Posts::default();
-        posts.later(Arc::new(Synced(self.dispatcher.group())));
+        posts.later(work);
         let (sender, by) = (
             Sender::Groups(self.ctx.hub.seed.hash(self.account.as_bytes())),
             self.endpoint().clone(),
@@ -110,6 +114,7 @@ impl Group {
             posts,
             acks: Default::default(),
             held: None,
+            files: None,
         });
     }
 
@@ -126,11 +131,15 @@ impl Group {
     }
 
     /// Has new entries written, and the core told as soon as they are as durable as the configuration
-    /// wants. Those that stay `unsaved` are for the [`Flusher`].
+    /// wants. Those in memory stay `unsaved`, for the [`Flusher`].
     pub(super) fn report_saved(&self, state: &mut State) {
         let waits = state.always_synced || state.log.as_ref().is_some_and(|log| log.needs_sync());
         if state.unsaved.take_if(|_| waits).is_some() || state.needs_sync() {
             self.request_sync(state);
+        }
+        if state.log.as_ref().is_some_and(|log| log.is_in_files()) && state.unsaved.take().is_some()
+        {
+            self.run_after(WRITTEN, Arc::new(Written(self.dispatcher.group(), state.core.last())));
         }
     }
 }

@@ -8,6 +8,7 @@
 use super::{Group, Status};
 use crate::broker::{Account, Subscription};
 use crate::jetstream::common::request::CededTerm;
+use crate::raft::core::PeerInfo;
 use crate::raft::wire::PeerId;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -167,6 +168,13 @@ impl Group {
     /// A server in lame duck mode counts as offline.
     fn is_online(&self, peer: PeerId) -> bool {
         self.node.upgrade().and_then(|node| node.peers().get(peer)).is_none_or(|it| !it.offline)
+    }
+
+    /// Whether this member leads, and another that could take over has the whole log.
+    pub fn has_ready_successor(&self) -> bool {
+        let (status, successors) = (self.status(), self.successors());
+        let is_ready = |it: &PeerInfo| it.index >= status.last.1 && successors.contains(&it.id);
+        status.is_leader && status.peers.iter().any(is_ready)
     }
 
     /// The members that could lead next.

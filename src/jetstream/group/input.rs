@@ -7,7 +7,8 @@ use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service, Subscription};
 use crate::raft::core::{Inbox, Source};
 use crate::raft::wire::{
-    AppendEntry, AppendEntryResponse, PeerId, PreVoteResponse, VoteRequest, VoteResponse,
+    AppendEntry, AppendEntryResponse, PeerId, PreVoteResponse, ReadRequest, ReadResponse,
+    VoteRequest, VoteResponse,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -26,6 +27,9 @@ const CATCH_UP: &[u8] = b"u";
 /// Begins the reply subject on which upstream's leaders since 2.15.1 follow a catch-up's progress.
 const PROGRESS: &[u8] = b"$NRG.CP.";
 
+/// Begins the reply subject of a leader that also takes a [`ReadRequest`] there. Upstream's have no `_`.
+pub const TAKES_READS: &str = "$NRG.R._";
+
 /// Input for the core: a message, most with their reply subjects, or a timer.
 #[derive(Debug)]
 pub enum Input {
@@ -41,6 +45,8 @@ pub enum Input {
         /// The subject, if it names a read round.
         round: Option<Bytes>,
     },
+    ReadRequest(ReadRequest, Bytes),
+    ReadResponse(ReadResponse),
     Proposal(Bytes, Bytes),
     Removal(PeerId),
     /// This peer's server is gone.
@@ -69,12 +75,12 @@ impl Subjects {
     /// A group's subjects, with new reply subjects.
     pub fn new(name: &str, rng: &mut Rng) -> Self {
         let subject = |kind: &str| format!("$NRG.{kind}.{name}").into_bytes();
-        let mut reply = || format!("$NRG.R.{}", rng.letters(8)).into_bytes();
+        let mut reply = |start: &str| format!("{start}{}", rng.letters(8)).into_bytes();
         Self {
             entries: subject("AE"),
             candidates: subject("V"),
-            answers: reply(),
-            votes: reply(),
+            answers: reply(TAKES_READS),
+            votes: reply("$NRG.R."),
             name: name.to_owned(),
         }
     }
@@ -176,10 +182,14 @@ impl Input {
             ENTRIES => Self::Live(entry()?, reply),
             CATCH_UP => Self::CatchUp(entry()?, reply, arrival.sub.clone()),
             CANDIDATES => Self::VoteRequest(VoteRequest::decode(payload)?, reply),
-            sid @ (ANSWERS | ROUNDS) => Self::Answer {
-                answer: AppendEntryResponse::decode(payload)?,
-                inbox: Some(reply).filter(|inbox| !inbox.is_empty()),
-                round: (sid == ROUNDS).then(|| Bytes::copy_from_slice(arrival.to)),
+            sid @ (ANSWERS | ROUNDS) => match AppendEntryResponse::decode(payload) {
+                Some(answer) => Self::Answer {
+                    answer,
+                    inbox: Some(reply).filter(|inbox| !inbox.is_empty()),
+                    round: (sid == ROUNDS).then(|| Bytes::copy_from_slice(arrival.to)),
+                },
+                None if reply.is_empty() => Self::ReadResponse(ReadResponse::decode(payload)?),
+                None => Self::ReadRequest(ReadRequest::decode(payload)?, reply),
             },
             VOTES => match VoteResponse::decode(payload) {
                 Some(vote) => Self::Vote(vote),
@@ -231,6 +241,9 @@ impl Group {
             Input::Live(entry, _) | Input::CatchUp(entry, ..) if self.lacks_room_for(&entry) => {}
             Input::Live(entry, reply) => {
                 let doubted = core.leader().filter(|_| core.is_pre_voting()).zip(Some(core.term()));
+                if self.kind == Kind::Stream && entry.header.term >= core.term() {
+                    state.reads.note_leader(entry.header.term, &reply);
+                }
                 core.append_entry(now, Source::Live, entry, reply);
                 // The last entries of a closed route may have waited for a task. They are no sign of life.
                 if let Some((leader, _)) = doubted.filter(|(_, term)| *term == core.term())
@@ -254,6 +267,8 @@ impl Group {
                 let round = round.and_then(|subject| reads::round_of(&subject, core.term()));
                 core.append_response(now, answer, inbox, round);
             }
+            Input::ReadRequest(request, to) => self.take_read_request(state, now, (request, to)),
+            Input::ReadResponse(response) => Self::take_read_response(state, now, response),
             Input::Vote(vote) => core.vote_response(now, vote),
             Input::PreVote(response) => core.pre_vote_response(now, response),
             Input::Disconnected(peer) => {

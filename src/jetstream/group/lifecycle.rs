@@ -27,7 +27,7 @@ pub enum ReplicaState {
     CatchingUp,
     /// It leads its group in this term.
     Leading(u64),
-    /// Its files are damaged. It waits for a leader's messages.
+    /// Its files are damaged. It waits for the records of other members.
     Damaged,
     /// An invariant does not hold. Only a restart opens it again.
     Failed,
@@ -54,10 +54,8 @@ pub enum Transition {
     EndCatchUp,
     /// Its files turn out to be damaged.
     FindDamage,
-    /// It has dropped the damaged messages, and its own log has them.
-    DismissDamage,
-    /// It has dropped all messages, and fetches the leader's.
-    BeginRepair,
+    /// The damaged messages are replaced or given up, or its own log has them.
+    EndRepair,
     /// An assertion has failed in one of its turns.
     Fail,
     /// It is stopped or deleted.
@@ -83,9 +81,8 @@ impl ReplicaState {
             // There is no other copy to repair it from.
             (Alone, FindDamage) => Alone,
             (_, FindDamage) => Damaged,
-            (Damaged, DismissDamage) => Joining,
-            (Damaged, BeginRepair) => CatchingUp,
-            (Damaged, _) | (_, DismissDamage | BeginRepair) => self,
+            (Damaged, EndRepair) => Following,
+            (Damaged, _) | (_, EndRepair) => self,
             (_, Reopen) => Opening,
             (Opening, Join) => Joining,
             (Opening | Alone, _) | (_, Join) => return None,
@@ -314,7 +311,7 @@ mod tests {
     #[test]
     fn a_damaged_replica_leads_only_after_its_repair() {
         assert_eq!(after(&[Join, Lead(1), FindDamage, Lead(2), Reopen, Join]), Some(Damaged));
-        let repair = [Join, FindDamage, Follow, BeginCatchUp, BeginRepair, EndCatchUp, Lead(2)];
+        let repair = [Join, FindDamage, Follow, BeginCatchUp, EndCatchUp, EndRepair, Lead(2)];
         assert_eq!(after(&repair), Some(Leading(2)));
     }
 
@@ -331,7 +328,7 @@ mod tests {
 
     #[test]
     fn nothing_revives_a_stopped_or_failed_replica() {
-        for transition in [RunAlone, Join, Reopen, Lead(1), BeginRepair, DismissDamage] {
+        for transition in [RunAlone, Join, Reopen, Lead(1), EndRepair] {
             assert_eq!(Stopped.next(transition), Some(Stopped));
             assert_eq!(Failed.next(transition), Some(Failed));
         }

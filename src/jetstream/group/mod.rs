@@ -26,7 +26,7 @@
 //! | `driver.rs` | what the replicas of streams and consumers do alike |
 //! | `lifecycle.rs` | the states of such a replica |
 //! | `invariants.rs` | stopping the member after a failed assertion |
-//! | `reads.rs` | reads that a quorum confirms |
+//! | `reads.rs` | reads that see all that is committed |
 //! | `snapshots.rs` | snapshots and log compaction |
 //! | `durability.rs` | syncing the log |
 //! | `courier.rs` | one write for the entries of many groups |
@@ -42,7 +42,7 @@
 //! The owner gets one event at a time, on a blocking thread if it may wait for the disk. None is
 //! skipped: `ApplyResult` says what follows one that the owner cannot read or finish.
 //!
-//! Followers of a stream hear of a commit at once, since its client may ask them next; those of a
+//! Followers of a stream hear of a commit at once, since their consumers deliver it; those of a
 //! consumer with the next entry. Timers lie on one grid, so that the heartbeats of many groups
 //! share writes. A beat lists each quiet group with its term and index, where a digest would be
 //! shorter. That way servers need not agree on which groups are quiet, and a member that differs
@@ -95,6 +95,7 @@ pub use lifecycle::{Halt, ReplicaLifecycle, ReplicaState, Transition};
 pub use node::Node;
 pub use owner::{ApplyResult, Event, Owner};
 pub use pulses::Pulser;
+pub use reads::READ_TIMEOUT;
 pub use recent::EntryCache;
 pub use running::Groups;
 pub use setup::{Founding, GroupSetup};
@@ -487,12 +488,14 @@ impl Group {
         (state.memory, state.unsaved, state.in_flight) = (None, None, None);
         state.footprint.set(0);
         state.held.clear();
+        self.end_reads(state);
         self.changes.announce();
         state.log.take()
     }
 
     fn arm(&self, state: &mut State, now: Mono) {
-        let next = state.compaction.at.into_iter().fold(state.core.deadline(), Mono::min);
+        let others = state.compaction.at.into_iter().chain(state.reads.deadline());
+        let next = others.fold(state.core.deadline(), Mono::min);
         if state.timer.is_none_or(|at| at > next) {
             // A heartbeat usually moves an election timer on, so groups look at theirs together.
             let next = Some(next.floor(TIMER_GRID)).filter(|at| *at > now).unwrap_or(next);

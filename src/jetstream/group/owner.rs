@@ -10,6 +10,7 @@ use crate::base::limits::LONG_STEP_TIME;
 use crate::base::tasks;
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::common::overhead::Charge;
+use crate::jetstream::common::subjects::META;
 use crate::raft::core::{Core, Snapshot};
 use crate::raft::log::LogError;
 use crate::raft::wire::{AppendEntry, EntryKind, PeerId, PeerState};
@@ -17,7 +18,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use tokio::sync::oneshot;
 
 /// The maximum entries and bytes in one [`Event::Committed`].
 const BATCH_MAX: (usize, usize) = (64, 1 << 20);
@@ -151,8 +151,6 @@ enum Waiting {
     Event(Event),
     /// Entries from the first to the last index.
     Commit(u64, u64),
-    /// A read that may start once the owner has finished the events before it.
-    Read(oneshot::Sender<()>),
     /// A moment between two events, for a snapshot.
     Pause,
 }
@@ -182,10 +180,6 @@ impl EventQueue {
 
     pub fn add(&mut self, event: Event) {
         self.waiting.push_back(Waiting::Event(event));
-    }
-
-    pub fn add_read(&mut self, reader: oneshot::Sender<()>) {
-        self.waiting.push_back(Waiting::Read(reader));
     }
 
     pub fn add_pause(&mut self) {
@@ -234,11 +228,6 @@ impl State {
             event = match waiting {
                 Waiting::Event(event) => Some(event),
                 Waiting::Pause => Some(Event::Committed(Vec::new())),
-                Waiting::Read(reader) => {
-                    // The reader may have given up.
-                    let _ = reader.send(());
-                    None
-                }
                 Waiting::Commit(first, last) => {
                     // A later entry brings the leader's snapshot, which covers the entries that the
                     // log no longer has.
@@ -299,7 +288,7 @@ pub struct EventDispatcher {
 impl EventDispatcher {
     pub fn new(group: &Weak<Group>, disk_use: DiskUse) -> Arc<Self> {
         let sender = Arc::new(Sender(group.clone(), disk_use));
-        let flusher = Arc::new(Flusher(group.clone(), disk_use));
+        let flusher = Arc::new(Flusher(group.clone()));
         Arc::new(Self { group: group.clone(), sender, flusher, in_tasks_until: AtomicU64::new(0) })
     }
 
@@ -355,7 +344,7 @@ impl Group {
     pub fn queued_entries(&self) -> usize {
         let entries = |waiting: &Waiting| match waiting {
             Waiting::Commit(first, last) => (last + 1).saturating_sub(*first) as usize,
-            Waiting::Event(_) | Waiting::Read(_) | Waiting::Pause => 0,
+            Waiting::Event(_) | Waiting::Pause => 0,
         };
         self.state.lock().events.waiting.iter().map(entries).sum()
     }
@@ -439,7 +428,7 @@ impl Group {
         task: impl Future<Output = ApplyResult> + Send + 'static,
     ) -> ApplyResult {
         let group = self.clone();
-        self.ctx.tasks.spawn_blocking_task(async move {
+        self.spawn_task(async move {
             let mut result = ApplyResult::Stopped;
             if tasks::panics(async { result = task.await }).await {
                 return group.abort("its owner has panicked");
@@ -449,6 +438,15 @@ impl Group {
             });
         });
         ApplyResult::Later
+    }
+
+    /// Runs a blocking task of the owner. It takes turns with those of other groups, at each of its waits.
+    pub(in crate::jetstream) fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // All others wait for the meta group, and those in memory must not wait for a stalled disk.
+        match self.name == META || self.disk_use == DiskUse::Never {
+            true => self.ctx.tasks.spawn_blocking_task(task),
+            false => self.ctx.replicas.spawn_in_steps(task),
+        }
     }
 
     /// On a follower, repeats the leader event, so that the owner can act between two events.

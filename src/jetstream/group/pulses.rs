@@ -46,7 +46,7 @@ impl Pulser {
                 pulser.send(now, is_stalled, posts);
             });
             // The reader of a route may be waiting for the disk, and pulses behind it.
-            if !disk.is_slow() {
+            if !disk.has_overdue_step() {
                 pulser.replace_silent_leaders(now);
             }
             clock.sleep_until(now.after(INTERVAL).floor(INTERVAL)).await;

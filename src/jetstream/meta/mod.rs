@@ -150,7 +150,7 @@ impl Cluster {
         }
         // A meta log that was at rest is whole after a power cut, but the assets' folders need not be.
         let may_have_lost = status.is_doubtful || self.node.shared_logs().follows_power_cut();
-        let has_run = self.assets.open_history(may_have_lost);
+        let has_run = self.assets.open_history();
         self.node.meta.lock().may_lack_identities = has_run && may_have_lost;
         let is_new = status.term == 0;
         self.node.set_meta_group(&group);

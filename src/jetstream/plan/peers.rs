@@ -227,6 +227,11 @@ impl Peers {
         self.0.get(&id).cloned()
     }
 
+    /// Whether a server runs an extension; `None` while nothing is known of it.
+    pub fn runs(&self, id: PeerId, name: &str) -> Option<bool> {
+        self.0.get(&id).map(|peer| peer.runs(&[name]))
+    }
+
     /// Whether a server is known to be one of ours: only those list extensions.
     pub fn is_ours(&self, id: PeerId) -> bool {
         self.0.get(&id).is_some_and(|peer| !peer.extensions.is_empty())

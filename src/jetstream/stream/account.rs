@@ -4,7 +4,7 @@ use super::Stream;
 use super::configure::remove_folder;
 use super::transfers::Transfers;
 use crate::base::lock::{Guard, Mutex, Rank};
-use crate::base::sorted::SortedMap;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::tasks::for_each_in_parallel;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::common::account::AccountContext;
@@ -30,7 +30,9 @@ pub struct JsAccount {
     streams: Mutex<SortedMap<String, Arc<Stream>>>,
     /// Each with the bytes that it counts as.
     pub(super) offline: Mutex<SortedMap<String, (Offline, i64)>>,
-    /// The configurations of both. It changes under the lock of `streams`.
+    /// See [`JsAccount::num_lost_streams`].
+    pub(in crate::jetstream) lost_streams: Mutex<SortedSet<String>>,
+    /// The configurations of the running and the offline streams. It changes under the lock of `streams`.
     catalog: Mutex<Arc<Catalog>>,
     /// The consumers that are open on this server, if they deliver to inboxes.
     pub(in crate::jetstream) inbox_consumers: Mutex<InboxConsumers>,
@@ -67,6 +69,7 @@ impl JsAccount {
             transfers: Transfers::default(),
             streams: Mutex::new(Rank::Streams, SortedMap::new()),
             offline: Mutex::new(Rank::Leaf, SortedMap::new()),
+            lost_streams: Mutex::new(Rank::Leaf, SortedSet::new()),
             catalog: Mutex::new(Rank::Leaf, Arc::default()),
             inbox_consumers: Mutex::new(Rank::Leaf, InboxConsumers::default()),
             is_running: Mutex::new(Rank::Creating, true),

@@ -21,6 +21,7 @@ pub(in crate::jetstream) fn is_leftover(dir: &Path) -> bool {
 pub(in crate::jetstream) fn remove_folder(ctx: &Context, dir: &Path) -> io::Result<()> {
     let fs = ctx.hub.env.fs();
     let leftover = dir.with_file_name(format!(".deleted.{}", ctx.now_ns()));
+    super::losses::release_folder(ctx, dir)?;
     fs.rename(dir, &leftover)?;
     dir.parent().map_or(Ok(()), |parent| fs.sync_dir(parent))?;
     ctx.log.forget(dir)?;

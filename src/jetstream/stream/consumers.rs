@@ -175,6 +175,8 @@ impl Stream {
 
     fn delete_consumer_folder(&self, name: &str) -> Result<(), ApiError> {
         let dir = self.consumer_dir(name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let released = self.manifest().map_or(Ok(()), |it| it.release_consumer(name, true));
+        released.map_err(errors::stream_general_error)?;
         consumer_store::delete_folder(self.ctx.hub.env.fs(), &dir)
             .map_err(errors::stream_general_error)
     }
@@ -182,6 +184,10 @@ impl Stream {
     /// Stops keeping messages for a consumer that could not be opened. Returns whether it was the
     /// last such consumer.
     fn forget_unopened(&self, name: &str) -> bool {
+        // A cluster creates a lost consumer again by itself, which must not hide the loss.
+        if !self.ctx.is_clustered() {
+            self.forget_lost_consumer(name);
+        }
         let mut unopened = self.unopened.lock();
         let was_last = matches!(unopened.as_slice(), [only] if only == name);
         unopened.retain(|other| other != name);

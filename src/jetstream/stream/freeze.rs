@@ -16,7 +16,7 @@ pub struct Frozen {
 
 enum Messages {
     File(Box<file::store::Frozen>),
-    Memory(memory::Frozen),
+    Memory(Box<memory::Frozen>),
 }
 
 impl Stream {
@@ -27,7 +27,7 @@ impl Stream {
     pub async fn freeze(&self, with_consumers: bool) -> Result<Frozen, StoreError> {
         let messages = match &mut self.lock().store {
             Store::File(store) => Messages::File(Box::new(store.freeze()?)),
-            Store::Memory(store) => Messages::Memory(store.freeze()?),
+            Store::Memory(store) => Messages::Memory(Box::new(store.freeze()?)),
         };
         // Capture consumers after the messages; the archive clamps their state to those messages.
         if let Some(replica) = self.replica().filter(|_| with_consumers) {

@@ -92,6 +92,7 @@ impl Stream {
         // Some consumers may be on other servers.
         let everywhere = self.replica().and_then(|replica| replica.consumer_count());
         state.consumer_count = everywhere.unwrap_or_else(|| self.num_client_consumers() as u64);
+        state.lost = self.lost();
         let mut config = StreamConfig::clone(&self.config());
         metadata::forget_predecessors(&mut config.metadata);
         if let Some(replica) = self.replica() {

@@ -1,6 +1,7 @@
 //! The guard of a stream's lock. Dropping it updates the account's storage usage, and notes the last write.
 
-use super::{State, Stream};
+use super::{MONITOR_PATIENCE, State, Stream};
+use crate::base::disk::Occupied;
 use crate::base::lock::Guard;
 use crate::model::StreamConfig;
 use std::ops::{Deref, DerefMut};
@@ -27,6 +28,18 @@ impl Stream {
     /// Like [`Stream::lock`], if the lock becomes free within `limit`.
     pub(super) fn lock_within(&self, limit: Duration) -> Option<Locked<'_>> {
         Some(Locked { stream: self, state: self.state.lock_within(limit)? })
+    }
+
+    /// To be held by whoever writes or syncs files under the lock. Network threads put their work off meanwhile.
+    pub(super) fn occupy(&self) -> Occupied<'_> {
+        self.ctx.hub.env.disk().occupy(self.files_use)
+    }
+
+    /// Whether such a change of its files keeps the lock for longer than monitoring should wait.
+    pub(in crate::jetstream) fn is_held_up(&self) -> bool {
+        let disk = self.ctx.hub.env.disk();
+        disk.present(self.files_use) == self.files_use
+            && (disk.is_slow() || self.lock_within(MONITOR_PATIENCE).is_none())
     }
 
     /// Notes a change at this position of the server's log. The caller holds the lock.

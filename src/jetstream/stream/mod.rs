@@ -13,6 +13,7 @@
 //! | `freeze.rs` | a point-in-time view, for a snapshot |
 //! | `info.rs` | stream information |
 //! | `locked.rs` | the lock's guard, which accounts for storage |
+//! | `losses.rs` | messages, consumers and streams that are lost with their files |
 //! | `update.rs` | configuration updates |
 //! | `consumers.rs` | what it knows of its consumers |
 //! | `readers.rs` | its consumers, and those that wait for messages |
@@ -35,6 +36,7 @@ mod freeze;
 mod info;
 pub mod ingest;
 mod locked;
+pub(in crate::jetstream) mod losses;
 mod readers;
 pub mod removals;
 pub mod replica;
@@ -53,7 +55,9 @@ pub use info::{StreamExtInfo, StreamInfo};
 pub use locked::Locked;
 pub use store::Store;
 
+use crate::base::disk::DiskUse;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedSet;
 use crate::broker::{Endpoint, Service, service};
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
@@ -61,6 +65,7 @@ use crate::jetstream::events::Action;
 use crate::jetstream::group::Group;
 use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::commit::CommitHandle;
+use crate::store::file::manifest::Manifest;
 use crate::store::stream::StoreError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use consumers::Attached;
@@ -94,11 +99,19 @@ pub struct Stream {
     keeps_all: AtomicBool,
     /// The names of the consumers on disk that could not be opened.
     unopened: Mutex<Vec<String>>,
+    /// See [`Stream::has_lost_consumer`].
+    lost_consumers: Mutex<SortedSet<String>>,
+    /// Whether a job is about to give up the damaged messages of this only copy.
+    is_giving_up: AtomicBool,
+    /// See [`Stream::manifest`].
+    manifest: Option<Arc<Manifest>>,
     endpoint: OnceLock<Arc<Endpoint>>,
     inbox: Inbox,
     sourcing: Sourcing,
     /// Whether the stream, as a mirror, has caught up with its origin since it was opened.
     caught_up: AtomicBool,
+    /// The use of all work under its lock, if its store is in files.
+    files_use: DiskUse,
     /// Syncs a file store.
     syncs: OnceLock<CommitHandle>,
     /// See [`Stream::write_error`].
@@ -141,6 +154,7 @@ impl Stream {
         let is_logged = store.begin_logging(&account.ctx);
         let ingest = IngestState::new(account, config.clone(), store.get_mut());
         let syncs = matches!(store, Store::File(_));
+        let manifest = store.manifest().cloned();
         let removals = Removals::new(store.get());
         let last_state = Mutex::new(Rank::Leaf, store.get().fast_state());
         let state = State { store, readers: Readers::new(account.ctx.log.wal()), removals, ingest };
@@ -160,10 +174,14 @@ impl Stream {
             last_state,
             aborted_consumer: OnceLock::new(),
             unopened: Mutex::new(Rank::Leaf, Vec::new()),
+            lost_consumers: Mutex::new(Rank::Leaf, SortedSet::new()),
+            is_giving_up: AtomicBool::new(false),
+            manifest,
             endpoint: OnceLock::new(),
             inbox: Inbox::default(),
             sourcing: Sourcing::default(),
             caught_up: AtomicBool::new(false),
+            files_use: account.ctx.hub.env.disk().new_lock(),
             syncs: OnceLock::new(),
             replica: ArcSwapOption::empty(),
         });

@@ -1,9 +1,11 @@
 //! The messages of a stream, in files or in memory.
 
 use super::JsAccount;
+use super::losses::manifests;
 use crate::jetstream::context::Context;
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
-use crate::store::file::store::{FileStore, OpenError, Opened, Options};
+use crate::store::file::manifest::Manifest;
+use crate::store::file::store::{FileStore, OpenError, Opened, Options, Watch};
 use crate::store::memory::MemoryStore;
 use crate::store::message;
 use crate::store::redo::Redo;
@@ -29,6 +31,13 @@ impl fmt::Debug for Store {
     }
 }
 
+/// Opens the manifest of the stream in `dir`. A single server's stream that was lost is being replaced by a new one.
+fn open_manifest(account: &JsAccount, dir: &Path) -> Result<Arc<Manifest>, OpenError> {
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    account.forget_lost_stream(&name).map_err(StoreError::Io)?;
+    Ok(manifests(&account.ctx, &account.account.name).open(&name)?)
+}
+
 impl Store {
     /// Creates an empty store. Blocks.
     pub(in crate::jetstream) fn create(
@@ -38,14 +47,17 @@ impl Store {
     ) -> Result<Self, OpenError> {
         let (ctx, name) = (&account.ctx, &account.account.name);
         if config.storage == StorageType::Memory {
+            account.forget_lost_stream(&config.name).map_err(StoreError::Io)?;
             let store = MemoryStore::new(&ctx.hub.env, config)?;
             return Ok(Self::Memory(Box::new(store)));
         }
         let info = FileStreamInfo { created, config: config.clone() };
         let options = Options { keys: ctx.keys(name), block_len_max: None };
         let dir = account.stream_dir(&config.name);
-        let store = FileStore::create(&ctx.hub.env, &dir, &info, options, ctx.now_ns())?;
-        Ok(Self::file(store))
+        let watch = Watch { manifest: Some(open_manifest(account, &dir)?), ..Watch::default() };
+        let opened =
+            FileStore::create_with(&ctx.hub.env, &dir, &info, options, ctx.now_ns(), watch)?;
+        Ok(Self::opened(ctx, opened))
     }
 
     /// Opens the stream's folder if it has messages but no configuration. Blocks.
@@ -61,10 +73,9 @@ impl Store {
         let info = FileStreamInfo { created, config: config.clone() };
         let options = Options { keys: ctx.keys(&account.account.name), block_len_max: None };
         let dir = account.stream_dir(&config.name);
-        let opened =
-            FileStore::adopt(&ctx.hub.env, &dir, &info, options, ctx.now_ns(), &|found| {
-                super::replica::mark_holes(ctx, &dir, found)
-            })?;
+        let on_damage = &|found: &_| super::replica::mark_holes(ctx, &dir, found);
+        let watch = Watch { manifest: Some(open_manifest(account, &dir)?), on_damage };
+        let opened = FileStore::adopt(&ctx.hub.env, &dir, &info, options, ctx.now_ns(), watch)?;
         Ok(opened.map(|opened| Self::opened(ctx, opened)))
     }
 
@@ -77,9 +88,9 @@ impl Store {
         // A stream that could not sync its files when it stopped has left its records.
         ctx.log.redo().map(|log| log.replay(dir)).transpose()?;
         let options = Options { keys: ctx.keys(&account.account.name), block_len_max: None };
-        let opened = FileStore::open_with(&ctx.hub.env, dir, options, ctx.now_ns(), &|found| {
-            super::replica::mark_holes(ctx, dir, found)
-        })?;
+        let on_damage = &|found: &_| super::replica::mark_holes(ctx, dir, found);
+        let watch = Watch { manifest: Some(open_manifest(account, dir)?), on_damage };
+        let opened = FileStore::open_with(&ctx.hub.env, dir, options, ctx.now_ns(), watch)?;
         let (config, created) = (opened.store.config().clone(), opened.store.created());
         Ok((Self::opened(ctx, opened), config, created))
     }
@@ -107,6 +118,14 @@ impl Store {
     pub(super) fn redo(&self) -> Option<&Redo> {
         match self {
             Self::File(store) => store.redo(),
+            Self::Memory(_) => None,
+        }
+    }
+
+    /// The manifest of a stream in files.
+    pub(super) fn manifest(&self) -> Option<&Arc<Manifest>> {
+        match self {
+            Self::File(store) => store.manifest(),
             Self::Memory(_) => None,
         }
     }

@@ -32,7 +32,7 @@ impl Stream {
         }
         let new = Arc::new(new);
         let before = {
-            let mut state = self.lock();
+            let (_occupied, mut state) = (self.occupy(), self.lock());
             let store = state.store.get_mut();
             let before = store.fast_state();
             match has_log {

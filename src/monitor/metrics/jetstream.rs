@@ -54,6 +54,8 @@ fn accounts(assets: &Assets, text: &mut Text) {
     let rows: Rows<_> = all.map(|a| (Labels::new(&[("account", a.name())]), a)).collect();
     let mut t = text.table(&rows);
     t.gauge("nats_jetstream_streams", "Streams of an account.", |a| a.streams.len());
+    let help = "Streams whose folders are missing, or that have begun anew after that.";
+    t.gauge("nats_jetstream_lost_streams", help, |a| a.account.num_lost_streams());
     t.gauge("nats_jetstream_consumers", "Consumers of an account.", |a| {
         a.streams.iter().map(|stream| stream.state.consumer_count).sum::<u64>()
     });
@@ -105,6 +107,10 @@ fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     t.gauge("nats_stream_damaged", "1 while this replica waits for its repair.", |s| {
         s.stream.is_replicated().then(|| s.stream.is_damaged())
     });
+    let help = "Messages that it has lost with their files, and that no replica has.";
+    t.gauge("nats_stream_lost_messages", help, |s| s.stream.num_lost_messages());
+    let help = "Its consumers that have lost their states with their files.";
+    t.gauge("nats_stream_lost_consumers", help, |s| s.stream.num_lost_consumers());
     let help = "Comparisons in which this replica differed from its leader.";
     t.counter("nats_stream_mismatches_total", help, |s| s.stream.mismatches());
     t.gauge("nats_stream_discards_new", "1 if it refuses messages at a limit.", |s| {

@@ -23,7 +23,6 @@ use crate::base::long_step;
 use crate::base::text::{go_duration, parse_u64};
 use crate::broker::{Account, Arrival, Endpoint, Hears, Hub, Post, Posts, Requester, service};
 use crate::model::api::{DeleteRequest, GetRequest, Outcome, PurgeRequest, errors};
-use crate::wire::headers;
 use crate::wire::mqtt::domain;
 use crate::wire::mqtt::topic::RESERVED;
 use data_encoding::BASE64;
@@ -139,8 +138,6 @@ pub(super) struct Get<'a> {
     pub(super) seq: u64,
     pub(super) last_by_subj: &'a str,
     pub(super) next_by_subj: &'a str,
-    /// Whether a leader may answer without a quorum, although it may have been replaced unawares.
-    pub(super) may_be_stale: bool,
 }
 
 impl Api {
@@ -393,10 +390,7 @@ impl Api {
         struct Got {
             message: Option<Message>,
         }
-        let (subject, mut block) = (self.subject("STREAM.MSG.GET", &[stream])?, Vec::new());
-        if !which.may_be_stale {
-            headers::append(&mut block, headers::READ_QUORUM, b"true");
-        }
+        let subject = self.subject("STREAM.MSG.GET", &[stream])?;
         let request = GetRequest {
             seq: which.seq,
             last_by_subj: which.last_by_subj.to_owned(),
@@ -404,7 +398,7 @@ impl Api {
             ..GetRequest::default()
         };
         let (repeats, body) = (self.repeats(kind::GET), encode(&request));
-        let got: Got = read(&self.ask_until(repeats, kind::GET, &subject, &block, &body).await?)?;
+        let got: Got = read(&self.ask_until(repeats, kind::GET, &subject, b"", &body).await?)?;
         // An account can forge answers, by a mapping. Walks along a stream must end all the same.
         let is_asked = |message: &Message| message.seq >= which.seq && message.seq < u64::MAX;
         got.message.filter(is_asked).ok_or(RequestError::Refused(errors::NO_MESSAGE_FOUND))

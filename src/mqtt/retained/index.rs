@@ -280,12 +280,7 @@ impl Index {
     ) -> Result<Option<Message>, RequestError> {
         let stored = format!("{}{}", RETAINED.1, String::from_utf8_lossy(subject));
         let last = Get { last_by_subj: &stored, ..Get::default() };
-        // The index is current, so only an answer that is behind it needs a quorum.
-        let mut found = api.get(RETAINED.0, Get { may_be_stale: true, ..last }).await;
-        if found.as_ref().map_or_else(|e| e.is(&errors::NO_MESSAGE_FOUND), |it| it.seq < seq) {
-            found = api.get(RETAINED.0, last).await;
-        }
-        let message = found.inspect_err(|e| {
+        let message = api.get(RETAINED.0, last).await.inspect_err(|e| {
             if e.is(&errors::NO_MESSAGE_FOUND) {
                 self.subjects.lock().remove(subject, seq);
             }

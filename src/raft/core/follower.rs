@@ -32,7 +32,13 @@ pub struct CatchUp {
     pub target: Position,
     /// The end of the log when progress was last seen, and that time.
     pub progress: (Position, Mono),
+    /// Until then it only fetches the last few entries, and is no sign of a lag. A new leader's first
+    /// entry can overtake the last ones of its predecessor, since they come over different routes.
+    pub brief_until: Mono,
 }
+
+/// The most entries of a brief catch-up, and its longest time.
+const BRIEF: (u64, std::time::Duration) = (4, std::time::Duration::from_millis(250));
 
 /// The state of a follower.
 #[derive(Clone, Debug, Default)]
@@ -144,6 +150,19 @@ impl Core {
             let response = AppendEntryResponse { term, index, peer: self.id, success: true };
             self.actions.push(Action::Answer { to: reply, response, inbox: None });
         }
+    }
+
+    /// Learns that an entry is committed, ahead of the leader's next message.
+    pub fn learn_commit(&mut self, now: Mono, entry: Position) {
+        // A log that has the entry equals the leader's up to there.
+        if !self.is_leader() && !self.diverged && self.terms.at(entry.index) == Some(entry.term) {
+            self.commit_to(now, entry.index);
+        }
+    }
+
+    /// The current term; 0 if this member may have voted in a later one and forgotten that.
+    pub fn trusted_term(&self) -> u64 {
+        if self.doubtful || self.forgot_term() { 0 } else { self.term }
     }
 
     /// The current catch-up, if there is one.
@@ -330,11 +349,15 @@ impl Core {
     }
 
     fn request_catch_up(&mut self, now: Mono, header: &Header, reply: Bytes) {
+        let is_brief = self.catching_up().is_none()
+            && self.last().term < header.sender_term()
+            && header.prev_index <= self.last().index + BRIEF.0;
+        let brief_until = if is_brief { now.after(BRIEF.1) } else { now };
         self.end_catch_up();
         let (inbox, last) = (Inbox(self.rng.next_u64()), self.last());
         let target = Position { term: header.prev_term, index: header.prev_index };
         let Role::Follower(following) = &mut self.role else { return };
-        following.catch_up = Some(CatchUp { inbox, target, progress: (last, now) });
+        following.catch_up = Some(CatchUp { inbox, target, progress: (last, now), brief_until });
         self.actions.push(Action::Listen(inbox));
         self.refuse(last.term, reply, Some(inbox));
     }

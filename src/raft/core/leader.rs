@@ -148,6 +148,19 @@ impl Core {
         Ok(id)
     }
 
+    /// Whether this leader and a follower that names its `term` are a quorum. No later leader was then elected
+    /// before the follower sent that.
+    pub fn is_confirmed_by(&self, peer: PeerId, term: u64) -> bool {
+        let members = [self.id, peer].into_iter().filter(|id| self.members.has(*id));
+        self.leads() && term == self.term && peer != self.id && members.count() >= self.quorum()
+    }
+
+    /// The last committed entry, if this member leads and knows all that earlier leaders have committed.
+    pub fn committed_by_leader(&self) -> Option<Position> {
+        let term = self.terms.at(self.commit).filter(|_| self.leads())?;
+        Some(Position { term, index: self.commit })
+    }
+
     /// Handles an append entry response. `inbox` is set if the follower requests a catch-up;
     /// `round` is the read round whose reply subject received the response.
     pub fn append_response(

@@ -94,6 +94,11 @@ impl Core {
         self.released
     }
 
+    /// Whether the owner has processed the group's entries up to `index`.
+    pub fn has_processed(&self, index: u64) -> bool {
+        self.processed.min(self.released) >= index && (index == 0 || !self.diverged)
+    }
+
     /// The last index that the owner's state includes.
     pub fn applied(&self) -> u64 {
         self.applied
@@ -136,7 +141,13 @@ impl Core {
     /// under load it nearly always is.
     pub fn is_healthy(&self, now: Mono) -> bool {
         let is_recent = self.backlog.1.is_some_and(|at| now.since(at) < APPLIES_WITHIN);
-        self.is_in_touch(now) && (self.is_current(now) || self.is_log_current(now) && is_recent)
+        let applies = self.is_leader() || self.applied >= self.commit || is_recent;
+        self.is_in_touch(now) && self.follows_leader(now) && !self.lags(now) && applies
+    }
+
+    /// Whether it is in a catch-up that is not brief.
+    fn lags(&self, now: Mono) -> bool {
+        self.catching_up().is_some_and(|catch_up| now >= catch_up.brief_until)
     }
 
     /// Whether it has lately heard a leader, or as the leader a quorum.
@@ -165,16 +176,20 @@ impl Core {
 
     /// Whether the log keeps up with the leader's.
     fn is_log_current(&self, now: Mono) -> bool {
+        self.follows_leader(now) && self.catching_up().is_none()
+    }
+
+    /// Whether the log is sound, and the leader is heard if there is one.
+    fn follows_leader(&self, now: Mono) -> bool {
         // While a member is in doubt, the group cannot bear the loss of another one.
         if self.commit == 0 || self.diverged || self.doubtful {
             return false;
         }
-        let hears = match self.leader {
-            _ if self.is_leader() => return true,
+        match self.leader {
+            _ if self.is_leader() => true,
             Some(leader) => self.last_heard(leader).is_some_and(|at| now.since(at) <= CURRENT),
             None => true,
-        };
-        hears && self.catching_up().is_none()
+        }
     }
 
     /// When a peer was heard last, member or not.
@@ -202,7 +217,7 @@ impl Core {
         if index <= self.commit {
             return;
         }
-        if self.leader.is_none() || self.catching_up().is_some() {
+        if self.leader.is_none() || self.lags(now) {
             self.backlog = (index, None);
         } else if self.applied >= self.backlog.0 {
             self.backlog = (index, (self.applied > 0).then_some(now));

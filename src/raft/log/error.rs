@@ -34,7 +34,7 @@ pub enum LogError {
     #[error("a committed entry or snapshot is unreadable; a newer server may have written it")]
     Unreadable,
     /// The fence is there, but no segment of the shared log.
-    #[error("{}: the Raft logs are missing; restore this folder, or start the server with an empty store directory so that its cluster fills it", .0.display())]
+    #[error("{}: the Raft logs are missing; restore this folder, or start the server in its cluster, which fills it", .0.display())]
     NoSharedLog(PathBuf),
     /// No file or entry lists the members.
     #[error("no peerstate")]

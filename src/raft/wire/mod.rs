@@ -6,6 +6,7 @@
 //! | [`VoteRequest`] | `$NRG.V.<group>` | [`VoteResponse`] |
 //! | the same [for a pre-vote](VoteRequest::is_pre_vote) | `$NRG.V.<group>` | [`PreVoteResponse`], which upstream never gets |
 //! | [`Beat`], which upstream never gets | `$NRG.Q.<peer>` | a [`Beat`] on `$NRG.QR.<peer>` |
+//! | [`ReadRequest`], which upstream never gets | the reply subject of the leader's entries | [`ReadResponse`] |
 //! | a forwarded proposal: its data alone | `$NRG.P.<group>` | an empty message, if asked for |
 //! | a forwarded removal: a [`PeerId`] alone | `$NRG.RP.<group>` | none |
 //!
@@ -13,11 +14,13 @@
 
 mod append_entry;
 mod beat;
+mod read;
 #[cfg(test)]
 mod tests;
 
 pub use append_entry::{AppendEntry, Batch, DecodeError, Entry, EntryKind, Header};
 pub use beat::{Beat, QuietGroup};
+pub use read::{ReadRequest, ReadResponse};
 
 use crate::base::codec::Cursor;
 use crate::model;

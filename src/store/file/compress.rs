@@ -101,6 +101,32 @@ pub fn decompress(block: &[u8], out: &mut Vec<u8>) -> Unpacked {
     }
 }
 
+/// Like [`decompress`], but goes on after a damaged chunk, whose content becomes zeros.
+pub fn salvage(block: &[u8], out: &mut Vec<u8>) -> Unpacked {
+    let (from, unpacked) = (out.len(), decompress(block, out));
+    let is_damaged = matches!(unpacked, Unpacked::Damaged(_)) && is_packed(block);
+    let Some((_, start)) = stream_start(block).filter(|_| is_damaged) else { return unpacked };
+    out.truncate(from);
+    let (mut at, end) = (start + S2_IDENTIFIER.len(), block.len().saturating_sub(HASH_LEN));
+    while let Some((len, content)) = block.get(at..).and_then(s2::chunk_lens)
+        && let Some([kind, _, _, _, body @ ..]) = block.get(at..at + len as usize)
+        && let filled = out.len() + content as usize
+        && filled - from <= BLOCK_LEN_MAX
+    {
+        let before = out.len();
+        if s2::decode_chunk(*kind, body, at, out).is_err() {
+            out.truncate(before);
+            out.resize(filled, 0);
+        }
+        at += len as usize;
+        if at == end {
+            out.extend_from_slice(&block[end..]);
+            break;
+        }
+    }
+    unpacked
+}
+
 /// The length of the records that a compressed block announces; `None` for other blocks.
 pub fn announced_len(block: &[u8]) -> Option<u64> {
     is_packed(block).then(|| Cursor::new(&block[LENGTH_AT..]).uvarint().unwrap_or(0))

@@ -8,6 +8,9 @@
 //! and in rounds in between (`consumer_syncs`). An older state file only causes redeliveries. Before an ack is
 //! confirmed, the owner can have the file overwritten without a sync, while the log has a copy to restore it from.
 //!
+//! A large state is too costly for that. Its journal is written to a file instead, and its configuration gets a
+//! *fence*: a field for which upstream's server keeps the stream offline. A stop or an export removes both.
+//!
 //! To delete a consumer, the store renames its folder out of `obs/` in one step. No part of it can
 //! then be found under its old name.
 //!
@@ -23,6 +26,7 @@ use super::files::{self, FileError};
 use super::hash::KeyedHash;
 use super::journal::{self, Journal};
 use super::layout;
+use super::manifest::Manifest;
 use super::replace;
 use super::spelling;
 use crate::base::fs::{Fs, OpenMode};
@@ -132,6 +136,8 @@ pub struct FileConsumerStore {
     /// `None` after the store was stopped.
     core: Option<ConsumerCore>,
     redo: Option<Redo>,
+    /// See [`FileConsumerStore::list_in`].
+    manifest: Option<Arc<Manifest>>,
     /// Whether the state differs from what the files and the log have together.
     dirty: bool,
     /// Whether they have a state at all.
@@ -141,6 +147,8 @@ pub struct FileConsumerStore {
     /// Whether the state file alone has an older state than that.
     is_behind: bool,
     sum_was_wrong: bool,
+    /// Whether `meta.inf` has the fence. The journal's file then exists, if only for an export to find.
+    is_fenced: bool,
     /// Counts the files that were written without a sync; 0 once they are all synced.
     unsynced: u32,
     /// The position from which on the log has the state file that the journal continues; 0 if only the disk has that.
@@ -178,6 +186,7 @@ impl FileConsumerStore {
             hashed: format!("{stream}/{}", info.name).into(),
             redo: place.log.map(|log| log.folder(&dir)),
             dir,
+            manifest: None,
             key: None,
             name: info.name.clone(),
             created: info.created,
@@ -187,6 +196,7 @@ impl FileConsumerStore {
             journal: None,
             is_behind: false,
             sum_was_wrong: false,
+            is_fenced: false,
             unsynced: 0,
             state_logged_at: 0,
             is_listed: false,
@@ -202,6 +212,16 @@ impl FileConsumerStore {
             let _ = (store.fs.remove_dir_all(&store.dir), store.trim());
         }
         opened.map(|()| store)
+    }
+
+    /// Has its stream's manifest list it, from when its folder is durable until it is deleted.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    pub(crate) fn list_in(&mut self, manifest: &Arc<Manifest>) -> io::Result<()> {
+        self.manifest = Some(manifest.clone());
+        if self.unsynced == 0 { manifest.list_consumer(&self.name) } else { Ok(()) }
     }
 
     /// Its folder.
@@ -235,7 +255,9 @@ impl FileConsumerStore {
             self.redo.iter().for_each(Redo::keep);
         }
         self.unsynced = if self.unsynced == unsynced { 0 } else { self.unsynced };
-        outcome.and_then(|()| if self.has_work() { Ok(()) } else { self.trim() })
+        outcome?;
+        self.manifest.iter().try_for_each(|manifest| manifest.list_consumer(&self.name))?;
+        if self.has_work() { Ok(()) } else { self.trim() }
     }
 
     fn trim(&mut self) -> io::Result<()> {
@@ -268,7 +290,7 @@ impl FileConsumerStore {
     ///
     /// The system's error, or [`StoreError::Closed`].
     pub fn flush(&mut self) -> Result<(), StoreError> {
-        let folded = self.fold();
+        let folded = self.fold().and_then(|()| self.set_fence(false));
         // On a disk without room for the state file, the log still has the state.
         folded.and(Ok(self.redo.iter().try_for_each(Redo::sync)?))
     }
@@ -289,11 +311,43 @@ impl FileConsumerStore {
         (self.journal, self.dirty, self.has_file) = (None, true, true);
         self.fs.sync_dir(&self.dir)?;
         // The journal would apply again if the consumer has returned to its last state file.
-        journal::remove(&*self.fs, &self.dir)?;
+        self.clear_journal()?;
         self.trim()?;
         (self.dirty, self.is_behind) = (false, false);
-        self.journal = Some(Box::new(Journal::after(&content)));
+        let journal = Journal::after(&content);
+        self.journal = Some(Box::new(if self.is_fenced { journal.with_file() } else { journal }));
         Ok(())
+    }
+
+    fn clear_journal(&self) -> io::Result<()> {
+        match self.is_fenced {
+            true => self.fs.replace(&self.dir.join(layout::CONSUMER_JOURNAL), b"", 0),
+            false => journal::remove(&*self.fs, &self.dir),
+        }
+    }
+
+    /// Durably adds or removes the fence. The state file is current afterwards.
+    fn set_fence(&mut self, is_wanted: bool) -> Result<(), StoreError> {
+        if self.is_fenced == is_wanted {
+            return Ok(());
+        }
+        let sealed = self.fs.read(&self.dir.join(layout::META))?;
+        let content = match &self.key {
+            Some(key) => key.unseal(&sealed).map_err(io::Error::other)?,
+            None => sealed,
+        };
+        let info = FileConsumerInfo::decode(&content).map_err(io::Error::other)?;
+        self.is_fenced = is_wanted;
+        let begun = if is_wanted { self.clear_after_fold() } else { Ok(()) };
+        let written = begun.and_then(|()| self.update_config(&info.config));
+        written.inspect_err(|_| self.is_fenced = !is_wanted)?;
+        if is_wanted { self.fold() } else { self.clear_after_fold() }
+    }
+
+    /// Folds even if the state file is current, so that the journal's file goes with the fence.
+    fn clear_after_fold(&mut self) -> Result<(), StoreError> {
+        self.is_behind = true;
+        self.fold()
     }
 
     /// Takes a whole state, and writes how it differs.
@@ -347,25 +401,34 @@ impl FileConsumerStore {
         Ok(())
     }
 
-    /// Prepares [`Self::overwrite_state`] for the next changes. Returns false if the state is too large for that, or
-    /// the file is always current.
-    pub(crate) fn plan_overwrite(&mut self) -> bool {
-        let entries =
-            |state: &ConsumerState| state.pending.len().max(state.redelivered.len()) as u64;
-        let is_small = self.core.as_ref().is_some_and(|it| entries(it.state()) <= SMALL);
-        let is_planned = is_small && self.redo.is_some();
+    /// Prepares [`Self::write_state`] for the next changes. Returns false if the file is always current.
+    pub(crate) fn plan_write(&mut self) -> bool {
         // The next write then gives the log the whole state.
-        self.dirty |= is_planned && self.state_logged_at == 0;
-        is_planned
+        self.dirty |= self.redo.is_some() && !self.needs_fence() && self.state_logged_at == 0;
+        self.redo.is_some()
     }
 
-    /// Gives the state file the present state, without a sync. Returns false, and does nothing, while the log's copy of
-    /// that file is not among its durable records up to `synced`.
+    fn needs_fence(&self) -> bool {
+        let entries =
+            |state: &ConsumerState| state.pending.len().max(state.redelivered.len()) as u64;
+        self.is_fenced || self.core.as_ref().is_some_and(|it| entries(it.state()) > SMALL)
+    }
+
+    /// Gives the files the present state, without a sync, so that upstream's server has it after a kill or
+    /// refuses. Returns false, and does nothing, while the log's copy of the state file is not among its durable
+    /// records up to `synced`.
     ///
     /// # Errors
     ///
     /// The system's error. The log still has the state.
-    pub(crate) fn overwrite_state(&mut self, synced: u64) -> Result<bool, StoreError> {
+    pub(crate) fn write_state(&mut self, synced: u64) -> Result<bool, StoreError> {
+        if self.is_behind && self.core.is_some() && self.needs_fence() {
+            match self.journal.as_mut().filter(|journal| journal.has_file()) {
+                Some(journal) => journal.write(&*self.fs, &self.dir)?,
+                None => self.set_fence(true).and_then(|()| self.fold())?,
+            }
+            return Ok(true);
+        }
         if self.state_logged_at > synced {
             return Ok(false);
         }
@@ -504,6 +567,7 @@ impl FileConsumerStore {
         FileConsumerInfo::decode(&found.content)
             .map_err(|source| ConsumerError::Meta { path: meta.clone(), source })?;
         self.sum_was_wrong = !found.sum_matches;
+        self.is_fenced = FileConsumerInfo::has_fence(&found.content);
         if self.sum_was_wrong {
             let raw = self.fs.read(&meta).map_err(io_error(&meta))?;
             let right = KeyedHash::named(&self.hashed).hex(&raw);
@@ -562,14 +626,14 @@ impl FileConsumerStore {
         }
         if !self.is_behind {
             // The journal of another state file would apply if the consumer returned to that state.
-            journal::remove(&*self.fs, &self.dir).map_err(io_error(&self.dir))?;
+            self.clear_journal().map_err(io_error(&self.dir))?;
         }
         Ok(())
     }
 
     /// The names and contents of the configuration and its checksum.
     fn meta_files(&mut self, info: &FileConsumerInfo) -> [(&'static str, Vec<u8>); 2] {
-        let content = self.seal(info.encode());
+        let content = self.seal(if self.is_fenced { info.encode_fenced() } else { info.encode() });
         let sum = KeyedHash::named(&self.hashed).hex(&content);
         [(layout::META, content), (layout::META_SUM, sum.into_bytes())]
     }
@@ -607,6 +671,10 @@ impl ConsumerStore for FileConsumerStore {
     /// With a log, the folder is only moved out of the way. [`finish_deletion`] removes it.
     fn delete(&mut self) -> Result<(), StoreError> {
         (self.core, self.journal) = (None, None);
+        // Until the log is synced, the moved folder shows that the consumer was not lost.
+        if let Some(manifest) = self.manifest.take() {
+            manifest.release_consumer(&self.name, self.redo.is_none())?;
+        }
         let Some(redo) = &self.redo else { return delete_folder(&*self.fs, &self.dir) };
         move_away(&*self.fs, &self.dir)?;
         Ok(redo.record(Write::Remove).map(drop)?)
@@ -620,6 +688,11 @@ fn deleted(dir: &Path) -> PathBuf {
     dir.parent().unwrap_or(dir).with_file_name(format!("{DELETED}{hash}"))
 }
 
+/// Whether the deletion of a consumer has begun, and [`remove_deleted`] has not ended it.
+pub(crate) fn is_being_deleted(fs: &dyn Fs, stream_dir: &Path, consumer: &str) -> bool {
+    fs.metadata(&deleted(&layout::consumer(stream_dir, consumer))).is_ok()
+}
+
 fn move_away(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     remove_all(fs, &deleted(dir))?;
     match fs.rename(dir, &deleted(dir)) {
@@ -628,7 +701,7 @@ fn move_away(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes what is left of the deleted consumer in `dir`. Sync `obs` first.
+/// Removes what is left of the deleted consumer in `dir`. Sync `obs` and the log first.
 pub(super) fn finish_deletion(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     remove_all(fs, &deleted(dir))
 }

@@ -136,7 +136,9 @@ impl ConsumerSyncs {
         for (dir, redo) in
             deleted.iter().filter(|(dir, _)| dir.parent().is_some_and(|it| lists.contains(&it)))
         {
-            _ = (finish_deletion(fs, dir), redo.trim(redo.begin_checkpoint()));
+            if redo.sync().is_ok() {
+                _ = (finish_deletion(fs, dir), redo.trim(redo.begin_checkpoint()));
+            }
         }
     }
 

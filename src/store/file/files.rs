@@ -1,7 +1,7 @@
 //! Reads, verifies, decrypts and decompresses the files of a stream and its consumers. Never
 //! writes.
 
-use super::compress::{CompressError, Unpacked, decompress};
+use super::compress::{CompressError, Unpacked, salvage};
 use super::crypt::{AssetKey, CryptError, KeyRing};
 use super::hash::{HASH_LEN, KeyedHash};
 use super::layout;
@@ -217,10 +217,11 @@ impl<'a> BlockReader<'a> {
             Err(e) => return Err(e),
         }
         self.unpacked.clear();
-        let unpacked = decompress(&self.raw, &mut self.unpacked);
+        let unpacked = salvage(&self.raw, &mut self.unpacked);
         if let Some(sums) = self.lengths.get(&index) {
             let is_plain = matches!(unpacked, Unpacked::Plain);
-            sums.expose_damage(if is_plain { &mut self.raw } else { &mut self.unpacked });
+            let records = if is_plain { &mut self.raw } else { &mut self.unpacked };
+            sums.expose_damage(records, &KeyedHash::for_block(self.stream, index));
         }
         Ok(match unpacked {
             Unpacked::Plain => Block { records: &self.raw, file_len, is_plain: true, error: None },

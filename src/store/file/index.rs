@@ -28,7 +28,7 @@ use crate::base::codec::{Cursor, put_bytes, put_uvarint, put_varint};
 use crate::ds::seq_set::SeqSet;
 
 const MAGIC: u8 = 11;
-const VERSION: u8 = 4;
+pub(super) const VERSION: u8 = 4;
 /// Length of the shortest file, bytes.
 const LEN_MIN: usize = 32;
 
@@ -185,7 +185,7 @@ pub fn encode(
     out.extend_from_slice(&last_hash);
 }
 
-fn put_block(out: &mut Vec<u8>, block: &BlockState, base_ns: i64) {
+pub(super) fn put_block(out: &mut Vec<u8>, block: &BlockState, base_ns: i64) {
     put_uvarint(out, block.index.into());
     put_uvarint(out, block.bytes);
     put_uvarint(out, block.first_seq);
@@ -265,7 +265,12 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
     ascending.then_some(Index { totals, subjects, blocks, last_block, last_hash })
 }
 
-fn block(version: u8, cursor: &mut Cursor<'_>, base_ns: i64, gaps_max: u64) -> Option<BlockState> {
+pub(super) fn block(
+    version: u8,
+    cursor: &mut Cursor<'_>,
+    base_ns: i64,
+    gaps_max: u64,
+) -> Option<BlockState> {
     let mut block = BlockState {
         index: u32::try_from(cursor.uvarint()?).ok()?,
         bytes: cursor.uvarint()?,

@@ -1,7 +1,7 @@
 //! The journal of a consumer, `o.log`: the changes of its state since `o.dat` was written.
 //!
 //! A running consumer has its journal in the shared log. The file exists only after a start has repeated those
-//! writes, until the state is written whole.
+//! writes, until the state is written whole; and while the consumer is fenced (`consumer_store`).
 //!
 //! ```text
 //! record: uvarint length | changes, sealed like o.dat | hash
@@ -20,7 +20,7 @@ use super::files::{self, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
 use super::layout;
 use crate::base::codec::{Cursor, put_bytes};
-use crate::base::fs::Fs;
+use crate::base::fs::{Fs, OpenMode};
 use crate::model::ConsumerState;
 use crate::store::consumer::changes::Changes;
 use crate::store::redo::{Redo, Write};
@@ -34,13 +34,39 @@ pub struct Journal {
     /// The hash of the last record, or of the state file.
     last: [u8; HASH_LEN],
     len: u64,
+    /// The last records, if the file is kept current and lacks them.
+    unwritten: Option<Vec<u8>>,
 }
 
 impl Journal {
     /// The empty journal of a state file with these bytes.
     pub fn after(state_file: &[u8]) -> Self {
         let hash = KeyedHash::named(layout::CONSUMER_JOURNAL);
-        Self { last: hash.sum(&[state_file]), hash, len: 0 }
+        Self { last: hash.sum(&[state_file]), hash, len: 0, unwritten: None }
+    }
+
+    /// Has this empty journal keep its records for [`Journal::write`].
+    pub fn with_file(self) -> Self {
+        Self { unwritten: Some(Vec::new()), ..self }
+    }
+
+    /// Whether it is [`Journal::with_file`].
+    pub fn has_file(&self) -> bool {
+        self.unwritten.is_some()
+    }
+
+    /// Brings the file in `dir` up to date, without a sync.
+    ///
+    /// # Errors
+    ///
+    /// The underlying I/O error.
+    pub fn write(&mut self, fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+        let Some(records) = self.unwritten.as_mut().filter(|it| !it.is_empty()) else {
+            return Ok(());
+        };
+        let mode = OpenMode { write: true, ..OpenMode::default() };
+        let file = fs.open(&dir.join(layout::CONSUMER_JOURNAL), mode)?;
+        file.write_at(records, self.len - records.len() as u64).map(|()| records.clear())
     }
 
     /// Its length, bytes.
@@ -68,6 +94,7 @@ impl Journal {
             offset => Write::Append { file, offset, after: self.last, bytes: &record },
         })?;
         (self.last, self.len) = (sum, self.len + record.len() as u64);
+        self.unwritten.iter_mut().for_each(|records| records.extend_from_slice(&record));
         Ok(())
     }
 

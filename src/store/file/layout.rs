@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <store>/jetstream/.snap-staging/lock          the lock; see `base::fs`
+//! <store>/jetstream/.snap-staging/manifests/    what must exist; see `manifest`
 //! <store>/jetstream/<account>/streams/<stream>/
 //!     meta.inf meta.sum [meta.key]              configuration, its hash, the stream's key
 //!     msgs/<N>.blk [<N>.key]                    blocks of messages and their keys, N from 1

@@ -5,7 +5,9 @@
 //! records at all, so upstream may change the blocks, and a crash may leave an old file. The other two show
 //! damage, and which record has it.
 //!
-//! Whoever reads a whole block compares it. The reader of one message does so only if that looks odd.
+//! Whoever reads a whole block compares it. The reader of one message does so only if a flipped bit could
+//! explain its lengths. From then on, and in a block that this process has begun, [`Parities`] check each read.
+//! The file is written with the sync after which a log drops its copy of a record, at most once a second.
 //!
 //! ```text
 //! (u32 block | u64 last sequence | u64 hashes | u64 lengths | u64 products)*, sealed like meta.inf | hash
@@ -14,11 +16,13 @@
 use super::crypt::AssetKey;
 use super::files::{self, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
-use super::layout;
-use super::record::{Kind, Record};
+use super::record::{HEADER_LEN, Header, Kind, Record};
+use super::subjects::Subjects;
+use super::{block, layout};
 use crate::base::codec::Cursor;
 use crate::base::fs::Fs;
 use crate::base::sorted::SortedMap;
+use crate::ds::seq_set::SeqSet;
 use std::path::Path;
 
 /// The sums of a block. All wrap.
@@ -34,15 +38,23 @@ pub(super) struct LengthSums {
 /// The sums of a stream's blocks, by their numbers.
 pub(super) type LengthTable = SortedMap<u32, LengthSums>;
 
-/// The records of messages with their offsets, up to the first whose lengths are impossible.
+/// The records of messages with their offsets, up to the first whose end is unknown.
 fn messages(records: &[u8]) -> impl Iterator<Item = (usize, Record<'_>)> {
     let mut end = 0;
     let next = move || {
-        let (at, record) = (end, Record::decode_unverified(&records[end..]).ok()?);
+        let rest = &records[end..];
+        let (at, record) = (end, Record::decode_unverified(rest).ok().or_else(|| outline(rest))?);
         end += record.len;
         Some((at, record))
     };
     std::iter::from_fn(next).filter(|(_, record)| record.kind == Kind::Message)
+}
+
+/// A record whose parts do not fit into it, without these. Its hash still counts, so that the sums apply to the others.
+fn outline(bytes: &[u8]) -> Option<Record<'_>> {
+    let Header { kind, seq, time_ns, len, .. } = Header::decode(bytes).ok()?;
+    let hash = *bytes.get(..len)?.last_chunk()?;
+    Some(Record { kind, seq, time_ns, subject: b"", headers: b"", payload: b"", len, hash })
 }
 
 impl LengthSums {
@@ -78,11 +90,11 @@ impl LengthSums {
         self.lengths != 0
     }
 
-    /// The sequences of the records with wrong lengths. If there are several, the sums cannot tell which,
-    /// and only those are named whose headers show it.
-    pub fn find_damage(&self, records: &[u8]) -> Vec<u64> {
+    /// The sequences of the records with wrong lengths. If there are several, or the block has other damage,
+    /// the sums cannot tell which, and only those are named whose headers show it.
+    pub fn find_damage(&self, records: &[u8], hash: &KeyedHash) -> Vec<u64> {
         let found = Self::of(records, self.last_seq);
-        if found == *self || found.hashes != self.hashes {
+        if found == *self {
             return Vec::new();
         }
         let by = found.lengths.wrapping_sub(self.lengths);
@@ -90,30 +102,102 @@ impl LengthSums {
             u64::from_le_bytes(record.hash).wrapping_mul(by)
                 == found.products.wrapping_sub(self.products)
         };
-        let all = || messages(records).map(|(_, record)| record);
-        match all().find(explains) {
-            Some(record) => vec![record.seq],
-            None => all().filter(has_odd_headers).map(|record| record.seq).collect(),
+        let applies = found.hashes == self.hashes;
+        if applies && let Some(record) = messages(records).map(|it| it.1).find(explains) {
+            return vec![record.seq];
         }
+        let mut odd = Vec::new();
+        let unreadable = block::scan(records, hash, |_, record| {
+            odd.extend(
+                (record.seq <= self.last_seq && has_odd_headers(&record)).then_some(record.seq),
+            );
+        });
+        // Without any damage, the sums are of other records.
+        if applies || !unreadable.is_empty() { odd } else { Vec::new() }
     }
 
     /// Has the damaged ones among `records` fail their own hash, so that all readers refuse them.
-    pub fn expose_damage(&self, records: &mut [u8]) {
-        let damaged = self.find_damage(records);
-        if damaged.is_empty() {
-            return;
+    pub fn expose_damage(&self, records: &mut [u8], hash: &KeyedHash) {
+        let (damaged, mut ends) = (self.find_damage(records, hash), Vec::new());
+        if !damaged.is_empty() {
+            block::scan(records, hash, |at, record| {
+                let is_damaged =
+                    record.kind == Kind::Message && damaged.binary_search(&record.seq).is_ok();
+                ends.extend(is_damaged.then_some(at + record.len));
+            });
         }
-        let bad =
-            messages(records).filter(|(_, record)| damaged.binary_search(&record.seq).is_ok());
-        for end in bad.map(|(at, record)| at + record.len).collect::<Vec<_>>() {
-            records[end - 1] ^= 0xff;
-        }
+        ends.into_iter().for_each(|end| records[end - 1] ^= 0xff);
     }
 }
 
 /// Whether its headers lack their empty line. A client may have sent them so.
-pub(super) fn has_odd_headers(record: &Record<'_>) -> bool {
+fn has_odd_headers(record: &Record<'_>) -> bool {
     !record.headers.is_empty() && !record.headers.ends_with(b"\r\n\r\n")
+}
+
+/// Whether the record at the start of `bytes` may have had other lengths: it is not like the stream's
+/// messages, or would also be with one bit flipped.
+pub(super) fn is_suspect(bytes: &[u8], record: &Record<'_>, subjects: &Subjects) -> bool {
+    let body = &bytes[HEADER_LEN..record.len - HASH_LEN];
+    let flipped = |len: usize, max: usize| {
+        (0..usize::BITS - max.leading_zeros())
+            .map(move |bit| len ^ 1 << bit)
+            .filter(move |len| *len <= max)
+    };
+    let is_known = |len| subjects.may_have_len(len) && subjects.find(&body[..len]).is_some();
+    if body.len() == record.subject.len() + record.payload.len() {
+        return !is_known(record.subject.len())
+            || flipped(record.subject.len(), body.len()).any(is_known);
+    }
+    // The hash shows a wrong length of the subject here, since it leaves out the length that follows.
+    let rest = &body[body.len() - record.headers.len() - record.payload.len()..];
+    let ends_headers = |len: usize| rest[..len].ends_with(b"\r\n\r\n");
+    !ends_headers(record.headers.len())
+        || flipped(record.headers.len(), rest.len()).any(ends_headers)
+}
+
+/// A parity bit for the lengths in each record of a block. Those that are like the first take no memory.
+#[derive(Debug, Default)]
+pub(super) struct Parities {
+    first: Option<bool>,
+    others: SeqSet,
+}
+
+fn parity(subject: &[u8], headers: &[u8]) -> bool {
+    (subject.len() ^ headers.len()).count_ones() % 2 == 1
+}
+
+impl Parities {
+    /// Those of a block's `records`. They do not admit the `damaged` ones.
+    pub fn of(records: &[u8], hash: &KeyedHash, damaged: &[u64]) -> Self {
+        let mut parities = Self::default();
+        block::scan(records, hash, |_, record| {
+            if record.kind == Kind::Message {
+                let found = parity(record.subject, record.headers);
+                parities.set(record.seq, found != damaged.contains(&record.seq));
+            }
+        });
+        parities
+    }
+
+    /// Notes the parts of a message that is appended.
+    pub fn add(&mut self, seq: u64, subject: &[u8], headers: &[u8]) {
+        self.set(seq, parity(subject, headers));
+    }
+
+    fn set(&mut self, seq: u64, parity: bool) {
+        if *self.first.get_or_insert(parity) != parity {
+            self.others.insert(seq);
+        } else if self.others.last() >= Some(seq) {
+            self.others.remove(seq);
+        }
+    }
+
+    /// Whether a record has the lengths with which it was noted, as far as one bit can tell.
+    pub fn admits(&self, record: &Record<'_>) -> bool {
+        let expected = self.first.map(|first| first != self.others.contains(record.seq));
+        expected.is_none_or(|expected| expected == parity(record.subject, record.headers))
+    }
 }
 
 /// The content of the file; `None` if no record has a subject or headers, as in a Raft log.

@@ -11,6 +11,7 @@
 //! | [`subjects`] | how many messages each subject has, and where the first and last are |
 //! | [`index`] | `index.db`, the last written state of a stream |
 //! | `lengths` | checksums for the lengths in records |
+//! | [`manifest`] | lists the blocks and consumers that must exist |
 //! | [`layout`] | the names of files |
 //! | `spelling` | names that a disk takes for the same, or not at all |
 //! | [`files`] | reads and verifies the files of a stream and its consumers |
@@ -43,6 +44,7 @@ pub mod index;
 mod journal;
 pub mod layout;
 mod lengths;
+pub mod manifest;
 pub mod record;
 pub mod recover;
 pub mod repair;

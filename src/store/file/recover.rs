@@ -20,6 +20,7 @@ use super::hash::{HASH_LEN, KeyedHash};
 use super::index::{Index, IndexError};
 use super::layout;
 use super::lengths::{self, LengthTable};
+use super::manifest::Removals;
 use super::record::{Kind, Record, RecordError};
 use super::scan::Scan;
 use super::state::{BlockState, Gaps, Totals};
@@ -103,10 +104,10 @@ pub enum Cause {
     #[error("sequences that a later block has too")]
     Overlap,
     /// The index has a higher last sequence than the blocks.
-    #[error("the index knows of later messages")]
+    #[error("the block is gone or cut short, with messages that the index lists")]
     Behind,
-    /// The last block lacks records at its end, among them tombstones.
-    #[error("the last block has lost its end; the index knows that these messages were removed")]
+    /// Tombstones are lost, but the index or the manifest knows of their messages.
+    #[error("the records that have removed these messages are lost")]
     Removed,
     /// The block lacks records at its end. It ends with a complete record, but the index knows a
     /// later one.
@@ -166,7 +167,7 @@ pub struct Recovered {
     pub index: IndexUse,
     /// All damage, in no particular order.
     pub damage: Vec<Damage>,
-    /// Sequences and times of messages that the index lists as removed, but that are still in the
+    /// Sequences and times of messages that the index or the manifest lists as removed, but that are still in the
     /// blocks without a tombstone. The state excludes them.
     pub removed: Vec<(u64, i64)>,
     /// Ascending ranges of sequences that are absent between two blocks without a tombstone. Either
@@ -229,6 +230,17 @@ pub fn stream_named(
     name: &str,
     options: Options<'_>,
 ) -> Result<Recovered, RecoverError> {
+    stream_without(fs, dir, name, options, &Removals::default())
+}
+
+/// Like [`stream_named`], and finds the tombstones that are lost among those of a manifest's `removals`.
+pub(super) fn stream_without(
+    fs: &dyn Fs,
+    dir: &Path,
+    name: &str,
+    options: Options<'_>,
+    removals: &Removals,
+) -> Result<Recovered, RecoverError> {
     let meta = files::meta(fs, dir, name, name, options.keys)?;
     let path = dir.join(layout::META);
     let info = FileStreamInfo::decode(&meta.content)
@@ -253,7 +265,8 @@ pub fn stream_named(
             recovered.subjects = index.subjects;
         }
         index => {
-            let mut scan = Scan::new(&mut recovered, name, options, index.as_ref());
+            let mut scan =
+                Scan::new(&mut recovered, name, options, index.as_ref()).without(removals);
             for index in present.iter().rev() {
                 scan.block(&reader.read(*index)?, *index, Some(index) == present.last());
             }
@@ -349,7 +362,7 @@ impl Recovered {
         }
     }
 
-    fn lengths(&self, fs: &dyn Fs) -> Result<LengthTable, FileError> {
+    pub(super) fn lengths(&self, fs: &dyn Fs) -> Result<LengthTable, FileError> {
         let dir = self.messages_dir.parent().unwrap_or(&self.messages_dir);
         lengths::read(fs, dir, self.key.as_ref())
     }

@@ -5,7 +5,7 @@
 //! | [`Remedy::Cut`] | cuts off the torn end of the last block |
 //! | [`Remedy::Quarantine`] | sets the block aside and keeps its readable records |
 //! | [`Remedy::Rewrite`] | rewrites `meta.sum`; removes other files, which shutdown rewrites |
-//! | [`Remedy::Remove`] | writes tombstones for removed messages that only the index knows |
+//! | [`Remedy::Remove`] | writes tombstones for removed messages that only the index or the manifest knows |
 //!
 //! First it completes or undoes an interrupted purge, by upstream's rule.
 //!
@@ -32,6 +32,8 @@ use super::crypt::AssetKey;
 use super::files::{self, FileError};
 use super::hash::KeyedHash;
 use super::layout;
+use super::lengths::LengthSums;
+use super::manifest::Removals;
 use super::record::{Kind, append_skipped, append_tombstone};
 use super::recover::{self, Cause, Damage, Options, RecoverError, Recovered, Remedy};
 use crate::base::fs::{Fs, OpenMode};
@@ -74,7 +76,7 @@ impl fmt::Display for Fix {
             Done::Rewritten => f.write_str("The file was rewritten"),
             Done::Removed => f.write_str("The file was removed"),
             Done::Remembered => f.write_str("These sequences were recorded as removed"),
-            Done::Nothing => f.write_str("This cannot be repaired"),
+            Done::Nothing => f.write_str("These files have no other copy of it"),
         }
     }
 }
@@ -116,7 +118,7 @@ pub enum Purge {
 
 /// Reads the directory of a stream like [`recover::stream`] and repairs what it can.
 ///
-/// `verify` and `now_ns` have the same meaning as in [`Options`]. `on_damage` is called before
+/// `verify` and `now_ns` have the same meaning as in [`Options`]. The `removals` stay removed. `on_damage` is called before
 /// the repair removes the traces of the damage.
 ///
 /// # Errors
@@ -127,21 +129,23 @@ pub fn repair(
     place: &mut Place<'_>,
     verify: bool,
     now_ns: Option<i64>,
+    removals: &Removals,
     on_damage: &dyn Fn(&Recovered),
 ) -> Result<Repaired, RecoverError> {
     let options = Options { keys: place.keys, verify, now_ns };
     let purge = finish_interrupted_purge(place.fs, place.dir)?;
-    let mut stream = recover::stream(place.fs, place.dir, options)?;
+    let (fs, dir, name) = (place.fs, place.dir, recover::name(place.dir));
+    let read = || recover::stream_without(fs, dir, &name, options, removals);
+    let mut stream = read()?;
     sweep(place.fs, &stream)?;
     if stream.damage.is_empty() {
         return Ok(Repaired { stream, purge, fixes: Vec::new() });
     }
     on_damage(&stream);
-    let done = Repair { name: recover::name(place.dir), place, found: &stream }.run()?;
+    let done = Repair { name: name.clone(), place, found: &stream }.run()?;
     let damage = std::mem::take(&mut stream.damage);
     let fixes = damage.into_iter().zip(done).map(|(damage, done)| Fix { damage, done }).collect();
-    let stream = recover::stream(place.fs, place.dir, options)?;
-    Ok(Repaired { stream, purge, fixes })
+    Ok(Repaired { stream: read()?, purge, fixes })
 }
 
 /// Completes a purge whose new block is in place, and undoes any other.
@@ -234,7 +238,11 @@ enum Key {
     Shut(Vec<u8>),
 }
 
-impl Repair<'_, '_> {
+impl<'a> Repair<'_, 'a> {
+    fn blocks(&mut self) -> Blocks<'_, 'a> {
+        Blocks { name: &self.name, dir: &self.found.messages_dir, place: self.place }
+    }
+
     /// Repairs all damage and returns the repairs in the same order.
     fn run(mut self) -> Result<Vec<Done>, FileError> {
         let found = self.found;
@@ -304,11 +312,11 @@ impl Repair<'_, '_> {
         let (dir, config) = (&self.found.messages_dir, &self.found.info.config);
         let path = layout::block(dir, index);
         if config.mirror.is_some() || !config.sources.is_empty() {
-            let content = self.read(index, &path, &layout::block_key(dir, index))?;
+            let content = self.blocks().read(index, &path, &layout::block_key(dir, index))?;
             let (hash, mut has_records) = (KeyedHash::for_block(&self.name, index), false);
             block::scan(&content.bytes, &hash, |offset, _| has_records |= offset as u64 > at);
             if has_records {
-                self.keep(index, &content)?;
+                self.blocks().keep(index, &content)?;
             }
         }
         let mode = OpenMode { write: true, ..OpenMode::default() };
@@ -325,11 +333,11 @@ impl Repair<'_, '_> {
     fn set_aside(&mut self, index: u32, plan: &Plan) -> Result<Done, FileError> {
         let (fs, dir) = (self.place.fs, &self.found.messages_dir);
         let (path, key_path) = (layout::block(dir, index), layout::block_key(dir, index));
-        let content = self.read(index, &path, &key_path)?;
-        let kept = self.keep(index, &content)?;
+        let content = self.blocks().read(index, &path, &key_path)?;
+        let kept = self.blocks().keep(index, &content)?;
         let (mut block, records) = match content.key {
             Key::Shut(_) => (Vec::new(), 0),
-            _ => self.readable(index, &content.bytes, plan),
+            _ => self.readable(index, &content.bytes, plan, self.found.lengths(fs)?.get(&index)),
         };
         if records == 0 {
             self.remove(&path)?;
@@ -343,70 +351,25 @@ impl Repair<'_, '_> {
         Ok(Done::SetAside { kept, records })
     }
 
-    /// Makes the quarantine copy of a block and returns its path. Reuses the copy of an earlier
-    /// attempt.
-    fn keep(&mut self, index: u32, content: &Content) -> Result<PathBuf, FileError> {
-        let (fs, dir) = (self.place.fs, &self.found.messages_dir);
-        let mut n = 1;
-        let (path, key_path) = loop {
-            let path = layout::set_aside(&layout::block(dir, index), n);
-            let key_path = layout::set_aside(&layout::block_key(dir, index), n);
-            match self.read(index, &path, &key_path) {
-                Ok(copy) if copy.bytes == content.bytes => return Ok(path),
-                Ok(_) => n += 1,
-                Err(e) if e.is_not_found() => break (path, key_path),
-                Err(e) => return Err(e),
-            }
-        };
-        let (key_file, bytes) = match &content.key {
-            Key::None => (None, content.bytes.clone()),
-            Key::Shut(file) => (Some(file.clone()), content.bytes.clone()),
-            Key::Open(_) => {
-                let keys = self.place.keys.ok_or_else(|| FileError::NoKey(path.clone()))?;
-                let asset = layout::block_asset(&self.name, index);
-                let (key, file) = keys.create(&asset, self.place.entropy);
-                let mut bytes = content.bytes.clone();
-                key.apply(0, &mut bytes);
-                (Some(file), bytes)
-            }
-        };
-        match key_file {
-            Some(file) => fs.replace(&key_path, &file, 0).map_err(FileError::io(&key_path))?,
-            None => self.remove(&key_path)?,
-        }
-        fs.replace(&path, &bytes, 0).map_err(FileError::io(&path))?;
-        Ok(path)
-    }
-
-    fn read(&self, index: u32, path: &Path, key_path: &Path) -> Result<Content, FileError> {
-        let fs = self.place.fs;
-        let mut bytes = fs.read(path).map_err(FileError::io(path))?;
-        let asset = layout::block_asset(&self.name, index);
-        let key = match files::asset_key(fs, key_path, &asset, self.place.keys) {
-            Ok(None) => Key::None,
-            Ok(Some(key)) => {
-                key.apply(0, &mut bytes);
-                Key::Open(key)
-            }
-            Err(FileError::Crypt { .. }) => {
-                Key::Shut(fs.read(key_path).map_err(FileError::io(key_path))?)
-            }
-            Err(e) => return Err(e),
-        };
-        Ok(Content { bytes, key })
-    }
-
     /// Builds a block from the records that recovery accepts; also returns their number.
-    fn readable(&self, index: u32, content: &[u8], plan: &Plan) -> (Vec<u8>, u64) {
-        let mut unpacked = Vec::new();
-        let records = match compress::decompress(content, &mut unpacked) {
-            compress::Unpacked::Plain => content,
-            _ => &unpacked,
-        };
+    fn readable(
+        &self,
+        index: u32,
+        content: &[u8],
+        plan: &Plan,
+        sums: Option<&LengthSums>,
+    ) -> (Vec<u8>, u64) {
+        let mut records = Vec::new();
+        if compress::salvage(content, &mut records) == compress::Unpacked::Plain {
+            records = content.to_vec();
+        }
+        // The sums will not apply to the new block, so a wrong length would pass from then on.
+        let hash = KeyedHash::for_block(&self.name, index);
+        sums.inspect(|sums| sums.expose_damage(&mut records, &hash));
         // Records after a cut may be readable, but they lie between holes that nobody would fill.
-        let records = plan.cut.and_then(|at| records.get(..at as usize)).unwrap_or(records);
+        let records = plan.cut.and_then(|at| records.get(..at as usize)).unwrap_or(&records);
         let (mut kept, mut count, mut last) = (Vec::new(), 0, 0);
-        block::scan(records, &KeyedHash::for_block(&self.name, index), |at, record| {
+        block::scan(records, &hash, |at, record| {
             // Skip records whose sequence does not increase. A later record superseded them, and
             // without the records before them they would count again.
             let goes_up = record.seq > last;
@@ -472,6 +435,77 @@ impl Repair<'_, '_> {
     fn remove(&self, path: &Path) -> Result<(), FileError> {
         remove_if_there(self.place.fs, path)?;
         sync_dir(self.place.fs, path.parent().unwrap_or(path))
+    }
+}
+
+/// Keeps a copy of a running store's block, as a repair does. Returns its path.
+pub(super) fn keep_copy(place: &mut Place<'_>, index: u32) -> Result<PathBuf, FileError> {
+    let (name, dir) = (&recover::name(place.dir), &place.dir.join(layout::MESSAGES));
+    let mut blocks = Blocks { name, dir, place };
+    let content = blocks.read(index, &layout::block(dir, index), &layout::block_key(dir, index))?;
+    blocks.keep(index, &content)
+}
+
+/// The files of a stream's blocks.
+struct Blocks<'r, 'a> {
+    /// The stream's name.
+    name: &'r str,
+    dir: &'r Path,
+    place: &'r mut Place<'a>,
+}
+
+impl Blocks<'_, '_> {
+    /// Makes the quarantine copy of a block and returns its path. Reuses the copy of an earlier
+    /// attempt.
+    fn keep(&mut self, index: u32, content: &Content) -> Result<PathBuf, FileError> {
+        let (fs, dir) = (self.place.fs, self.dir);
+        let mut n = 1;
+        let (path, key_path) = loop {
+            let path = layout::set_aside(&layout::block(dir, index), n);
+            let key_path = layout::set_aside(&layout::block_key(dir, index), n);
+            match self.read(index, &path, &key_path) {
+                Ok(copy) if copy.bytes == content.bytes => return Ok(path),
+                Ok(_) => n += 1,
+                Err(e) if e.is_not_found() => break (path, key_path),
+                Err(e) => return Err(e),
+            }
+        };
+        let (key_file, bytes) = match &content.key {
+            Key::None => (None, content.bytes.clone()),
+            Key::Shut(file) => (Some(file.clone()), content.bytes.clone()),
+            Key::Open(_) => {
+                let keys = self.place.keys.ok_or_else(|| FileError::NoKey(path.clone()))?;
+                let asset = layout::block_asset(self.name, index);
+                let (key, file) = keys.create(&asset, self.place.entropy);
+                let mut bytes = content.bytes.clone();
+                key.apply(0, &mut bytes);
+                (Some(file), bytes)
+            }
+        };
+        match key_file {
+            Some(file) => fs.replace(&key_path, &file, 0).map_err(FileError::io(&key_path))?,
+            None => remove_if_there(fs, &key_path).and_then(|()| sync_dir(fs, dir))?,
+        }
+        fs.replace(&path, &bytes, 0).map_err(FileError::io(&path))?;
+        Ok(path)
+    }
+
+    fn read(&self, index: u32, path: &Path, key_path: &Path) -> Result<Content, FileError> {
+        let fs = self.place.fs;
+        let mut bytes = fs.read(path).map_err(FileError::io(path))?;
+        let asset = layout::block_asset(self.name, index);
+        let key = match files::asset_key(fs, key_path, &asset, self.place.keys) {
+            Ok(None) => Key::None,
+            Ok(Some(key)) => {
+                key.apply(0, &mut bytes);
+                Key::Open(key)
+            }
+            Err(FileError::Crypt { .. }) => {
+                Key::Shut(fs.read(key_path).map_err(FileError::io(key_path))?)
+            }
+            Err(e) => return Err(e),
+        };
+        Ok(Content { bytes, key })
     }
 }
 

@@ -5,7 +5,7 @@
 //! A block truncated at a record boundary looks intact, and messages whose tombstones were lost
 //! look live. Only the index reveals this, because it stores the hash of the last record. If that
 //! record is gone and nothing in the blocks is newer than the index, the tail was lost. Messages
-//! that the index lists as removed then stay removed.
+//! that the index lists as removed then stay removed. So do those that the manifest lists.
 //!
 //! Go: server/filestore.go rebuildStateFromBufLocked, recoverMsgs, enforceMsgLimit,
 //! enforceBytesLimit, enforceMsgPerSubjectLimit, expireMsgsOnRecover.
@@ -15,6 +15,7 @@ use super::files::Block;
 use super::hash::{HASH_LEN, KeyedHash};
 use super::index::Index;
 use super::layout;
+use super::manifest::Removals;
 use super::record::{EVICTED_NS, Kind, Record};
 use super::recover::{Cause, Damage, IndexUse, Options, Recovered, Remedy};
 use super::state::{BlockState, Totals};
@@ -34,6 +35,9 @@ pub(super) struct Scan<'r> {
     out: &'r mut Recovered,
     stream: String,
     index: Option<&'r Index>,
+    removals: Option<&'r Removals>,
+    /// Whether those have shown that tombstones are lost.
+    lacks_tombstones: bool,
     end: End,
     /// Also look for messages that clients cannot read.
     verify: bool,
@@ -193,6 +197,8 @@ impl<'r> Scan<'r> {
             out,
             stream: stream.to_owned(),
             index,
+            removals: None,
+            lacks_tombstones: false,
             end,
             verify: options.verify,
             tombstones: SeqSet::new(),
@@ -204,6 +210,12 @@ impl<'r> Scan<'r> {
             entries: Vec::new(),
             newest_tombstone: (0, 0),
         }
+    }
+
+    /// Leaves out the `removals`, if they are this stream's.
+    pub(super) fn without(self, removals: &'r Removals) -> Self {
+        let is_own = removals.created_ns == Some(self.out.info.created.unix_ns());
+        Self { removals: is_own.then_some(removals), ..self }
     }
 
     /// Scans a block that is older than all previous ones.
@@ -347,6 +359,16 @@ impl<'r> Scan<'r> {
         true
     }
 
+    /// Whether the manifest `lists` a message without a tombstone as removed.
+    fn lacks_tombstone(&mut self, record: &Record<'_>, lists: impl Fn(&Removals) -> bool) -> bool {
+        let is_listed = self.removals.is_some_and(lists);
+        if is_listed {
+            self.out.removed.push((record.seq, record.time_ns));
+            self.lacks_tombstones = true;
+        }
+        is_listed
+    }
+
     /// Counts the messages of a block, newest first.
     fn count(&mut self, block: &Block<'_>, state: &mut BlockState) {
         // Collected from the end; reversed below.
@@ -363,7 +385,10 @@ impl<'r> Scan<'r> {
                     || entry.seq <= self.evicted
                     || self.tombstones.contains(entry.seq)
                     || self.is_removed(&record)
+                    || self.lacks_tombstone(&record, |it| it.had_tombstone(state.index, entry.seq))
                     || !self.limits.leave(&record)
+                    // What the limits remove needs no tombstone.
+                    || self.lacks_tombstone(&record, |it| it.early.contains(entry.seq))
                     || !self.keep_for_subject(&record, state.index)
                 {
                     continue;
@@ -515,12 +540,17 @@ impl<'r> Scan<'r> {
         if let Some(index) = index.filter(|index| index.totals.last_seq > totals.last_seq) {
             // Sequences never go back.
             let seqs = Some((totals.last_seq + 1, index.totals.last_seq));
-            let file = out.messages_dir.join(layout::INDEX);
+            let later = index.blocks.iter().find(|block| block.last_seq > totals.last_seq);
+            let file =
+                layout::block(&out.messages_dir, later.map_or(index.last_block, |it| it.index));
             (totals.last_seq, totals.last_ns) = (index.totals.last_seq, index.totals.last_ns);
             out.report(file, 0..0, seqs, Cause::Behind, Remedy::Lost);
         }
         if let End::Missing(block, end) = self.end {
             report_missing_end(out, block, end);
+        } else if self.lacks_tombstones {
+            let (dir, seqs) = (out.messages_dir.clone(), removed_seqs(out));
+            out.report(dir, 0..0, seqs, Cause::Removed, Remedy::Remove);
         }
         if totals.messages == 0 && totals.last_seq > 0 {
             totals.first_seq = totals.last_seq.saturating_add(1);
@@ -536,11 +566,15 @@ fn is_newer(record: &Record<'_>, index: &Index) -> bool {
     record.seq > index.totals.last_seq || record.kind != Kind::Message && index.holds(record.seq)
 }
 
+/// The first and the last message whose tombstone is lost.
+fn removed_seqs(out: &Recovered) -> Option<(u64, u64)> {
+    Some((out.removed.first()?.0, out.removed.last()?.0))
+}
+
 /// Reports that the last block lost its end, unless other damage already explains it.
 fn report_missing_end(out: &mut Recovered, block: u32, end: u64) {
     let file = layout::block(&out.messages_dir, block);
-    if let (Some((first, _)), Some((last, _))) = (out.removed.first(), out.removed.last()) {
-        let seqs = Some((*first, *last));
+    if let seqs @ Some(_) = removed_seqs(out) {
         out.report(file, end..end, seqs, Cause::Removed, Remedy::Remove);
         return;
     }

@@ -1,5 +1,6 @@
 //! The state of a block, and of a whole stream.
 
+use crate::base::sorted::Sort as _;
 use crate::ds::seq_set::SeqSet;
 
 /// Missing sequences, as ascending ranges that include both ends.
@@ -20,6 +21,44 @@ impl Gaps {
                 self.0.push((first, last));
             }
         }
+    }
+
+    /// The sequences from `first` to `last`.
+    pub fn of(first: u64, last: u64) -> Self {
+        Self::from_iter([(first, last)])
+    }
+
+    /// The sequences that either has.
+    #[must_use]
+    pub fn union(&self, other: &Self) -> Self {
+        self.0.iter().chain(&other.0).copied().collect()
+    }
+
+    /// Those of its sequences that `other` has, too.
+    #[must_use]
+    pub fn within(&self, other: &Self) -> Self {
+        self.without(&self.without(other))
+    }
+
+    /// Those of its sequences that `other` does not have.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        let mut left = Self::default();
+        for &(first, last) in &self.0 {
+            let cuts = &other.0[other.0.partition_point(|cut| cut.1 < first)..];
+            let mut next = Some(first);
+            for &(from, to) in cuts.iter().take_while(|cut| cut.0 <= last) {
+                next.filter(|next| *next < from).inspect(|next| left.push(*next, from - 1));
+                next = to.checked_add(1);
+            }
+            next.inspect(|next| left.push(*next, last));
+        }
+        left
+    }
+
+    /// The first and the last sequence.
+    pub fn bounds(&self) -> Option<(u64, u64)> {
+        Some((self.0.first()?.0, self.0.last()?.1))
     }
 
     /// The ranges.
@@ -54,6 +93,20 @@ impl Gaps {
     /// The missing sequences one by one.
     pub fn iter(&self) -> impl Iterator<Item = u64> {
         self.0.iter().flat_map(|(first, last)| *first..=*last)
+    }
+}
+
+/// The ranges may overlap, and come in any order.
+impl FromIterator<(u64, u64)> for Gaps {
+    fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Self {
+        let mut ranges = Vec::from_iter(ranges.into_iter().filter(|(first, last)| first <= last));
+        ranges.order();
+        ranges.dedup_by(|next, kept| {
+            let touches = next.0 <= kept.1.saturating_add(1);
+            kept.1 = if touches { kept.1.max(next.1) } else { kept.1 };
+            touches
+        });
+        Self(ranges)
     }
 }
 
@@ -147,6 +200,17 @@ mod tests {
         let mut all = Gaps::default();
         all.push(0, u64::MAX);
         assert_eq!(all.len(), u64::MAX);
+    }
+
+    #[test]
+    fn ranges_are_combined_like_sets() {
+        let of =
+            |bits: u64| Gaps::from_iter((0..6).filter(|at| bits >> at & 1 == 1).map(|at| (at, at)));
+        for (a, b) in (0..64).flat_map(|a| (0..64).map(move |b| (a, b))) {
+            let found = [Gaps::union, Gaps::within, Gaps::without].map(|with| with(&of(a), &of(b)));
+            assert_eq!(found, [a | b, a & b, a & !b].map(of));
+        }
+        assert!(Gaps::of(0, u64::MAX).without(&Gaps::of(0, u64::MAX)).is_empty());
     }
 
     #[test]

@@ -23,7 +23,7 @@ use crate::store::message;
 use crate::store::proposals::Proposals;
 use crate::store::schedules::Schedules;
 use crate::store::sources::Sources;
-use crate::store::stream::{Effects, NewMessage, StoreError};
+use crate::store::stream::{Effects, Filter, NewMessage, StoreError, StoredMessage};
 use messages::{Message, Messages};
 use subjects::Subjects;
 
@@ -104,15 +104,50 @@ impl MemoryStore {
         if let Some(before) = self.messages.get_mut(prev) {
             before.next = seq;
         }
-        let message = Message::new(new, time_ns, prev);
+        self.keep(seq, Message::new(new, time_ns, prev));
+        self.last_seq = seq;
+        self.last_time = Time::from_unix_ns(time_ns);
+    }
+
+    /// Stores a message under a sequence that is used already.
+    fn insert(&mut self, stored: &StoredMessage, now_ns: i64) {
+        let (seq, subject, headers) = (stored.seq, stored.subject(), stored.headers());
+        self.unlink(seq);
+        let prev = self.find_prev(Filter::Literal(subject), seq).map_or(0, |(prev, _)| prev);
+        let first = self.subjects.insert(subject, seq);
+        let next =
+            self.messages.get_mut(prev).map_or(first, |it| std::mem::replace(&mut it.next, seq));
+        self.messages.get_mut(next).into_iter().for_each(|after| after.prev = seq);
+        let new = NewMessage {
+            subject,
+            headers,
+            payload: stored.payload(),
+            ttl_s: message::ttl_s(headers),
+        };
+        let mut message = Message::new(new, stored.time_ns, prev);
+        message.next = next;
+        self.keep(seq, message);
+        (self.first_seq, self.aged_seq) = (self.first_seq.min(seq), self.aged_seq.min(seq));
+        if let Some(schedules) = self.schedules.as_mut().filter(|_| next == 0) {
+            message::note_schedule(
+                &self.env,
+                schedules,
+                (seq, stored.time_ns),
+                subject,
+                headers,
+                now_ns,
+            );
+        }
+    }
+
+    /// Counts and keeps a message that is linked with its neighbours.
+    fn keep(&mut self, seq: u64, message: Message) {
         let size = message.size();
         if let Some(expires) = message.expires_ns().filter(|_| self.config.allow_msg_ttl) {
             self.expiries.add(seq, expires);
         }
         self.messages.insert(seq, message);
         self.bytes += size;
-        self.last_seq = seq;
-        self.last_time = Time::from_unix_ns(time_ns);
         self.effects.messages += 1;
         self.effects.bytes += size as i64;
     }

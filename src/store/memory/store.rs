@@ -9,7 +9,9 @@ use crate::store::limits::Limits;
 use crate::store::message;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
-use crate::store::stream::{Effects, Filter, NewMessage, StoreError, StoredMessage, StreamStore};
+use crate::store::stream::{
+    Effects, Filter, Inspector, Mended, NewMessage, StoreError, StoredMessage, StreamStore,
+};
 use crate::store::stream_state::{DeleteBlock, EncodedStreamState};
 use std::collections::BTreeMap;
 use std::mem;
@@ -163,6 +165,22 @@ impl StreamStore for MemoryStore {
         self.open()?;
         let message = self.messages.get(seq).ok_or(StoreError::NotFound)?;
         Ok(message.subject().to_vec())
+    }
+
+    fn inspect(&mut self, seqs: (u64, u64), visit: Inspector<'_>) -> Result<(), StoreError> {
+        self.open()?;
+        let mut found = StoredMessage::default();
+        _ = self.messages.range(seqs.0..=seqs.1).try_for_each(|(seq, message)| {
+            message.copy_to(seq, &mut found);
+            visit(seq, Some(&found))
+        });
+        Ok(())
+    }
+
+    fn mend(&mut self, messages: &[StoredMessage], now_ns: i64) -> Result<Mended, StoreError> {
+        self.open()?;
+        messages.iter().for_each(|message| self.insert(message, now_ns));
+        Ok(Mended::default())
     }
 
     fn remove(&mut self, seq: u64) -> Result<bool, StoreError> {

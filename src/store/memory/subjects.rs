@@ -60,6 +60,15 @@ impl Subjects {
         0
     }
 
+    /// Counts message `seq`, wherever it is among the others of its subject. Returns the first of those, or 0.
+    pub fn insert(&mut self, subject: &[u8], seq: u64) -> u64 {
+        let Some(state) = self.states.get_mut(subject) else { return self.add(subject, seq) };
+        let first = state.first_seq;
+        (state.first_seq, state.last_seq) = (first.min(seq), state.last_seq.max(seq));
+        state.messages += 1;
+        first
+    }
+
     /// Updates a subject after a message between these neighbours was removed.
     pub fn remove(&mut self, subject: &[u8], prev: u64, next: u64) {
         let Some(state) = self.states.get_mut(subject) else { return };

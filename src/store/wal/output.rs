@@ -12,9 +12,8 @@ use crate::store::file::files::FileError;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
 
-/// Whoever fills the buffer to this length empties it, too: in a log that is always synced, where that takes a
-/// sync, and in any other.
-const BUFFER_MAX: (usize, usize) = (32 << 20, 256 << 10);
+/// Whoever fills the buffer to this length empties it, too.
+const BUFFER_MAX: usize = 32 << 20;
 /// A segment is filled with at most this part of its length at a time.
 const FILL_SHARE: u64 = 64;
 
@@ -77,8 +76,7 @@ impl Wal {
 
     /// Empties a buffer of this length, if it has grown too much.
     pub(super) fn make_room(&self, buffered: usize) -> Result<(), FileError> {
-        let max = if self.options.always_synced { BUFFER_MAX.0 } else { BUFFER_MAX.1 };
-        if buffered < max {
+        if buffered < BUFFER_MAX {
             return Ok(());
         }
         let keeps_unsynced = self.output.lock().keeps_unsynced;

@@ -192,6 +192,8 @@ async fn cut_down_to_a_byte(cx: Cx) {
     assert_eq!(js.publish("foo", "", "").await, ack("S", 1));
     server.stop().await;
     cut(&blocks(&cx, "S")[0], 1);
+    // No manifest may know of the message; see `missing-files` in docs/deviations.md.
+    _ = fs::remove_dir_all(cx.dir().join("js/jetstream/.snap-staging"));
     fs::remove_file(folder(&cx, "S").join("msgs/index.db")).expect("a file");
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;

@@ -18,6 +18,7 @@ crate::cases! {
     ],
     wire full_subjects_that_refuse => ["TestJetStreamMaxMsgsPerSubjectWithDiscardNew"],
     wire sealed => ["TestJetStreamRecoverSealedAfterServerRestart"],
+    better headers_leave_room_for_a_source => "header-room",
     better larger_than_the_stream => "stream-emptied",
     better more_than_a_stream_can_take => "ingest-in-place",
     not_applicable "TestJetStreamRateLimitHighStreamIngest" => "expects messages to be refused that are stored here, by who publishes them (docs/deviations.md, ingest-in-place)",
@@ -65,17 +66,35 @@ async fn large_messages(cx: Cx) {
     }
     js.create("S", json!({"subjects": ["foo"]})).await;
     let headers = refusal("S", 400, 10097, "header size exceeds maximum allowed of 64k");
-    // The first line and the empty last one are 12 bytes, `A: ` and the line's end 5.
-    let most = 65_535 - 12 - 5;
-    assert_eq!(js.publish("foo", &format!("A: {}\r\n", "x".repeat(most)), "").await, ack("S", 1));
-    let lines = format!("A: {}\r\n", "x".repeat(most + 1));
-    assert_eq!(js.publish("foo", &lines, "").await, headers);
+    assert_eq!(js.publish("foo", &header_of(64_000), "").await, ack("S", 1));
+    assert_eq!(js.publish("foo", &header_of(65_536), "").await, headers);
     // Records of files have 32 MiB at most.
     let most = (32 << 20) - 1024;
     assert_eq!(js.publish("foo", "", &"x".repeat(most)).await, ack("S", 2));
     let refused = refusal("S", 503, 10077, "message too large");
     assert_eq!(js.publish("foo", "", &"x".repeat(most + 2048)).await, refused);
     assert_eq!(js.publish("foo", "", "ok").await, ack("S", 3));
+}
+
+/// The line that makes a header block of `len` bytes.
+fn header_of(len: usize) -> String {
+    // The first line and the empty last one are 12 bytes, `A: ` and the line's end 5.
+    format!("A: {}\r\n", "x".repeat(len - 12 - 5))
+}
+
+async fn headers_leave_room_for_a_source(cx: Cx) {
+    crate::exercises!("gap_areas", "4.5");
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({"subjects": ["foo"]})).await;
+    js.create("COPY", json!({"sources": [{"name": "S"}]})).await;
+    let most = if cx.on_upstream() { 65_535 } else { 63 * 1024 - "foo".len() };
+    let refused = refusal("S", 400, 10097, "header size exceeds maximum allowed of 64k");
+    assert_eq!(js.publish("foo", &header_of(most + 1), "").await, refused);
+    assert_eq!(js.publish("foo", &header_of(most), "").await, ack("S", 1));
+    if !cx.on_upstream() {
+        eventually(PATIENCE, async || js.extent("COPY").await[0] == 1).await;
+    }
 }
 
 async fn old_messages_make_room(cx: Cx) {

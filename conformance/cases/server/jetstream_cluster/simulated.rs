@@ -246,7 +246,7 @@ fn replica(server: &Server, name: &str) -> Option<Arc<Stream>> {
     server.jetstream()?.account("APP")?.stream(name).ok()
 }
 
-/// What upstream calls a reset is a repair here: the replica drops its messages and fetches them again.
+/// What upstream calls a reset is a repair here: the replica serves nobody until it has checked its messages.
 fn a_busy_replica_begins_anew() {
     const CONSUMER: &str = "CONSUMER.INFO.Q.c";
     simulate(3, async |scene, mut servers| {

@@ -82,6 +82,8 @@ async fn messages_are_lost(cx: Cx) {
             file.set_len(len / 2 + 1).expect("shorter");
         }
         std::fs::remove_file(stream_dir(&cx).join("msgs/index.db")).expect("an index");
+        // No manifest may know of the message; see `missing-files` in docs/deviations.md.
+        _ = std::fs::remove_dir_all(cx.dir().join("js/jetstream/.snap-staging"));
         let (mut server, mut js) = start(&cx).await;
         // The sequence that was lost is used again, and the consumer delivers it.
         assert_eq!(js.publish("foo", &["new"]).await, last);

@@ -20,6 +20,23 @@ impl Change {
             Self::SetLen(len) => image.resize(*len, 0),
         }
     }
+
+    /// Keeps this change from undoing a `later` one that is synced. Returns whether it still has an effect.
+    fn yield_to(&mut self, later: &Self) -> bool {
+        let Self::Write { offset, data } = self else { return false };
+        match later {
+            Self::SetLen(len) => data.truncate(len.saturating_sub(*offset)),
+            Self::Write { offset: from, data: new } => {
+                let start = (*offset).max(*from);
+                let end = (*offset + data.len()).min(from + new.len());
+                if start < end {
+                    data[start - *offset..end - *offset]
+                        .copy_from_slice(&new[start - from..end - from]);
+                }
+            }
+        }
+        !data.is_empty()
+    }
 }
 
 fn put(image: &mut Vec<u8>, offset: usize, data: &[u8]) {
@@ -64,6 +81,7 @@ impl FileImage {
     pub(super) fn sync(&mut self) {
         for change in self.pending.drain(..) {
             change.apply(&mut self.durable);
+            self.given_up.retain_mut(|earlier| earlier.yield_to(&change));
         }
     }
 

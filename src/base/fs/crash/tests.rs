@@ -168,6 +168,18 @@ fn a_failed_sync_is_not_made_good_by_the_next() {
 }
 
 #[test]
+fn the_bytes_of_a_failed_sync_undo_no_later_sync() {
+    let fs = settled("/x", b"old");
+    let file = fs.open(path("/x"), writable()).unwrap();
+    file.write_at(b"bad", 0).unwrap();
+    fs.fail_at(1, Fault::Io);
+    file.sync_data().unwrap_err();
+    file.write_at(b"NE", 0).unwrap();
+    file.sync_data().unwrap();
+    assert!(outcomes(&fs, "/x").iter().all(|it| it.as_deref() == Some(b"NEd")));
+}
+
+#[test]
 fn nothing_changes_after_the_end() {
     // Replace a file and stop at every operation: it must be the old one or the new one.
     let mut ends = 0;

@@ -98,7 +98,7 @@ impl Core {
             && token.deliveries < self.deliveries(token.seq)
     }
 
-    fn has_extensions(&self) -> bool {
+    pub(super) fn has_extensions(&self) -> bool {
         self.keys.is_some() || self.letters.is_some()
     }
 
@@ -192,10 +192,7 @@ impl Core {
         // After the last delivery, a delay would only hold up the dead letter and the key.
         let Some(delay) = delay.filter(|_| !(self.has_extensions() && self.is_exhausted(seq)))
         else {
-            if !self.exhausted(seq, out) {
-                self.queue(seq);
-            }
-            return;
+            return self.queue_failed(seq, out);
         };
         let wait = self.ack_wait(seq);
         if let Some(entry) = self.pending.get_mut(seq) {

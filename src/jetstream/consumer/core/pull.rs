@@ -90,6 +90,11 @@ impl Core {
         }
     }
 
+    /// The header block of a heartbeat to a request.
+    pub fn heartbeat(&self) -> String {
+        self.idle().headers()
+    }
+
     /// Takes all requests out, without an answer.
     pub fn take_requests(&mut self) -> Vec<Request> {
         self.requests.take().into_queue().into()

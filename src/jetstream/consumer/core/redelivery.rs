@@ -56,10 +56,16 @@ impl Core {
             }
         }
         self.check_at = next.map(|at| at.saturating_add(self.slack()));
-        for seq in late {
-            if !self.exhausted(seq, out) {
-                self.queue(seq);
-            }
+        late.into_iter().for_each(|seq| self.queue_failed(seq, out));
+    }
+
+    /// Queues a message that was not acknowledged. One that has reached `max_deliver` is given up when its turn
+    /// comes, so an update can raise the limit until then. Dead letters and keys must not wait for a pull, and
+    /// as with upstream, neither does a limit of one delivery.
+    pub(super) fn queue_failed(&mut self, seq: u64, out: &mut dyn Outlet) {
+        let is_prompt = self.has_extensions() || self.config.max_deliver == 1;
+        if !(is_prompt && self.exhausted(seq, out)) {
+            self.queue(seq);
         }
     }
 
@@ -149,7 +155,6 @@ impl Core {
         loop {
             let seq = *self.again.front()?;
             if self.pending.get(seq).is_some_and(|entry| entry.queued) && !self.holds_back(seq) {
-                // An update may have lowered `max_deliver` since the message was queued.
                 if self.is_exhausted(seq) {
                     self.again.pop_front();
                     self.exhausted(seq, out);

@@ -45,6 +45,11 @@ pub struct Idle {
 impl Idle {
     /// Sends the heartbeat.
     pub fn send(&self, to: &[u8], out: &mut dyn Outlet) {
+        out.send(to, b"", self.headers().as_bytes(), b"");
+    }
+
+    /// The heartbeat's header block.
+    pub fn headers(&self) -> String {
         let mut headers = format!(
             "NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: {}\r\nNats-Last-Stream: {}\r\n",
             self.consumer_seq, self.stream_seq
@@ -54,7 +59,6 @@ impl Idle {
             // Writing to a string does not fail.
             let _ = write!(headers, "Nats-Consumer-Stalled: {stalled}\r\n");
         }
-        headers.push_str("\r\n");
-        out.send(to, b"", headers.as_bytes(), b"");
+        headers + "\r\n"
     }
 }

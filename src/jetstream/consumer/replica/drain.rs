@@ -42,12 +42,13 @@ impl Replica {
         hand_over.await_idle(|| !is_taking() && consumer.state.lock().requests.is_empty()).await;
         let hold = consumer.hold();
         let pulls = consumer.take_requests();
+        let heartbeat = consumer.state.lock().core.heartbeat();
         hand_over.await_applied().await;
         hand_over.transfer();
         hand_over.await_idle(|| !self.lifecycle.leads_until(hand_over)).await;
         drop(hold);
         relay.pass_acks(hand_over, &stream.name, &consumer.name).await;
-        relay.pass_pulls(hand_over, &next, &pulls).await;
+        relay.pass_pulls(hand_over, &next, (&pulls, heartbeat.as_bytes())).await;
         Some(())
     }
 }

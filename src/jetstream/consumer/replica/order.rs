@@ -89,15 +89,15 @@ impl Replica {
         let (replica, consumer) = (self.clone(), consumer.clone());
         self.ctx.tasks.spawn_abortable(async move {
             let is_needed = || replica.state() == ReplicaState::Opening;
-            let is_interest = || {
-                let stream =
-                    consumer.stream.upgrade().filter(|_| !replica.ctx.tasks.is_cancelled());
-                stream.is_some_and(|stream| stream.config().retention == RetentionPolicy::Interest)
+            let has_stream = || {
+                let stream = consumer.stream.upgrade().and_then(|stream| stream.replica());
+                !replica.ctx.tasks.is_cancelled()
+                    && stream.is_some_and(|stream| stream.state() != ReplicaState::Stopped)
             };
-            // No other replica could take its place, so it begins on a stream that lags, too.
+            // No other replica could take its place, so it waits for a stream that lags.
             while !replica.await_admission(&consumer, is_needed).await
                 && is_needed()
-                && is_interest()
+                && has_stream()
             {
                 tokio::task::yield_now().await;
             }

@@ -337,7 +337,7 @@ impl Replicated for Replica {
 
 impl Owner for Replica {
     fn disk_use(&self) -> DiskUse {
-        self.consumer.upgrade().map_or(DiskUse::Never, |consumer| consumer.disk_use)
+        self.consumer.upgrade().map_or(DiskUse::Never, |consumer| consumer.steps.disk_use())
     }
 
     fn on_event(

@@ -7,6 +7,7 @@ use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, Service, Subscription, service};
 use crate::jetstream::consumer::core::Request;
 use crate::jetstream::consumer::no_responders;
+use crate::jetstream::consumer::outlet::answer;
 use crate::jetstream::group::HandOver;
 use std::sync::{Arc, Weak};
 
@@ -62,7 +63,12 @@ impl Relay {
 
     /// Asks the next leader on `subject` for what the pulls have left. They end instead if there is none,
     /// or if an operator has asked for the step-down, since upstream's clients expect that.
-    pub async fn pass_pulls(&self, hand_over: &HandOver, subject: &str, pulls: &[Request]) {
+    pub async fn pass_pulls(
+        &self,
+        hand_over: &HandOver,
+        subject: &str,
+        (pulls, heartbeat): (&[Request], &[u8]),
+    ) {
         if pulls.is_empty() {
             return;
         }
@@ -73,6 +79,10 @@ impl Relay {
             for pull in pulls {
                 let (reply, payload) = (&pull.reply[..], &pull.remainder(now));
                 let request = Post { account, to, subject: to, reply, headers: b"", payload };
+                if goes_on && pull.heartbeat > 0 {
+                    // The next leader counts the silence from now on.
+                    posts.post_unmapped(&Post { headers: heartbeat, ..answer(account, reply) });
+                }
                 match goes_on {
                     // Mappings have been applied to it already.
                     true => posts.post_internal(&request),

@@ -13,7 +13,7 @@ mod stream;
 
 pub use consumer::{ConsumerExtensions, DeadLetterReasons};
 pub use key_limits::{KeyLimit, KeyLimits};
-pub use stream::StreamExtensions;
+pub use stream::{READS, StreamExtensions};
 
 use crate::jetstream::errors::ApiError;
 use crate::jetstream::metadata::Metadata;

@@ -7,25 +7,47 @@ use crate::model::{Rate, StreamConfig};
 
 const RATE: &str = "rate";
 const RATE_KEYS: [&str; 3] = ["rate.msgs", "rate.bytes", "rate.burst"];
+/// A server that lists it confirms the reads of its followers, unless a stream has this key.
+pub const READS: &str = "reads";
+const LOCAL: &str = "local";
 
 /// What a stream's metadata turns on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamExtensions {
     /// What may be published to it. One wrong key turns it off whole.
     pub rate: Option<Rate>,
+    /// Whether a replica answers reads without asking the others.
+    pub reads_locally: bool,
+}
+
+impl StreamExtensions {
+    /// [`StreamExtensions::reads_locally`], without reading the other keys.
+    pub fn has_local_reads(config: &StreamConfig) -> bool {
+        config.metadata.get("ext.reads").is_some_and(|value| value == LOCAL)
+    }
 }
 
 impl Extensions for StreamExtensions {
     type Config = StreamConfig;
-    const NAMES: &[&str] = &[RATE];
+    const NAMES: &[&str] = &[RATE, READS];
 
     fn metadata(config: &StreamConfig) -> &Metadata {
         &config.metadata
     }
 
-    fn set(&mut self, key: &str, _value: &str, config: &StreamConfig) -> Result<(), ApiError> {
+    fn set(&mut self, key: &str, value: &str, config: &StreamConfig) -> Result<(), ApiError> {
+        if key == READS {
+            self.reads_locally = value == LOCAL;
+            let problem =
+                "must be \"local\"; without this key, reads see all that was acknowledged";
+            return self
+                .reads_locally
+                .then_some(())
+                .ok_or_else(|| errors::stream_invalid_config(problem));
+        }
         if !RATE_KEYS.contains(&key) {
-            return Err(errors::stream_invalid_config(unknown("stream", &RATE_KEYS)));
+            let known = [&RATE_KEYS[..], &[READS]].concat();
+            return Err(errors::stream_invalid_config(unknown("stream", &known)));
         }
         // The keys of a rate depend on each other.
         let keys = RATE_KEYS.map(|key| format!("{PREFIX}{key}"));
@@ -39,6 +61,6 @@ impl Extensions for StreamExtensions {
     }
 
     fn names(&self) -> Vec<&'static str> {
-        Vec::from_iter(self.rate.map(|_| RATE))
+        self.rate.map(|_| RATE).into_iter().chain(self.reads_locally.then_some(READS)).collect()
     }
 }

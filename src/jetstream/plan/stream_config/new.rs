@@ -49,19 +49,23 @@ pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Crea
         // In a cluster, upstream reports the limit of one stream before that of the account.
         check_max_bytes(&config, setting.account)?;
     }
-    check_streams(&config, setting)?;
-    check_capacity(&config, None, setting)?;
-    let mut config = check(config, setting)?;
+    let fits =
+        check_streams(&config, setting).and_then(|()| check_capacity(&config, None, setting));
+    let (existing, mut checked) = (setting.stream(&config.name), check(config, setting));
+    if let (Some(existing), Ok(config)) = (existing, &mut checked) {
+        metadata::copy_level(&mut config.metadata, &existing.metadata);
+        metadata::copy_predecessors(&mut config.metadata, &existing.metadata);
+        // A repeat creates nothing, so it needs no room.
+        if *config == *existing {
+            return Ok(Creation::Same);
+        }
+    }
+    let config = fits.and(checked)?;
     if config.num_replicas > 1 && !setting.clustered {
         return Err(errors::STREAM_REPLICAS_NOT_SUPPORTED);
     }
-    if let Some(existing) = setting.stream(&config.name) {
-        metadata::copy_level(&mut config.metadata, &existing.metadata);
-        metadata::copy_predecessors(&mut config.metadata, &existing.metadata);
-        return match config == *existing {
-            true => Ok(Creation::Same),
-            false => Err(errors::STREAM_NAME_EXIST),
-        };
+    if existing.is_some() {
+        return Err(errors::STREAM_NAME_EXIST);
     }
     check_overlap(&config, setting.streams)?;
     Ok(Creation::New(Box::new(config)))

@@ -21,6 +21,10 @@ impl Service for Stream {
         Stream::disk_use(self)
     }
 
+    fn queued_bytes(&self) -> usize {
+        self.inbox.queued_bytes()
+    }
+
     fn hears(&self) -> Hears {
         Hears::Deliveries
     }
@@ -55,7 +59,7 @@ impl Stream {
     /// Whether work under its lock may wait for the disk.
     pub(in crate::jetstream) fn disk_use(&self) -> DiskUse {
         match self.syncs.get() {
-            Some(_) => DiskUse::Usual,
+            Some(_) => self.files_use,
             None => self.group().map_or(DiskUse::Never, |group| group.disk_use),
         }
     }

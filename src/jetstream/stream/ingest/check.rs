@@ -7,6 +7,7 @@ use super::Turn;
 use super::counters::{Counter, Integer};
 use super::directives::{Directives, given, sequence};
 use crate::base::limits::MAX_REPLICATED_BYTES;
+use crate::base::limits::PUBLISHED_HEADERS_MAX;
 use crate::jetstream::common::overhead::Kind;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::bounds;
@@ -184,7 +185,7 @@ impl Turn<'_> {
             let counter = self.counter(&checked.subject)?;
             count(&mut checked, &counter, &incr);
         }
-        self.check_size(&checked)?;
+        self.check_size(&checked, origin)?;
         self.settle_ttl(directives, &mut checked)?;
         self.check_proposable(&checked)?;
         self.check_seq_left(0)?;
@@ -351,7 +352,7 @@ impl Turn<'_> {
         }
     }
 
-    pub(super) fn check_size(&self, checked: &Checked<'_>) -> Result<(), ApiError> {
+    pub(super) fn check_size(&self, checked: &Checked<'_>, origin: Origin) -> Result<(), ApiError> {
         let (headers, payload) = (checked.headers.len(), checked.payload.len());
         if self.rules.is_too_large(headers, payload) {
             return Err(errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM);
@@ -361,7 +362,11 @@ impl Turn<'_> {
         if checked.value.is_some() && headers + payload > max_payload {
             return Err(errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM);
         }
-        match headers > usize::from(u16::MAX) {
+        let most = match origin {
+            Origin::Client => PUBLISHED_HEADERS_MAX.saturating_sub(checked.subject.len()),
+            _ => usize::from(u16::MAX),
+        };
+        match headers > most {
             true => Err(errors::STREAM_HEADER_EXCEEDS_MAXIMUM),
             false => Ok(()),
         }

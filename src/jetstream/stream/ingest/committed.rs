@@ -114,7 +114,7 @@ pub struct OpenBatch {
     since: u64,
     /// The size of its entries.
     bytes: usize,
-    /// One of its messages may purge others.
+    /// One of its messages may purge others, or rewind the store.
     may_purge: bool,
 }
 
@@ -141,6 +141,7 @@ impl Stream {
     ) -> Applied {
         let (mut applied, mut refusal) = (Applied::Failed, None);
         let limit = (pace == Pace::Brief).then_some(SLOW_TURN);
+        let _occupied = (pace != Pace::Brief).then(|| self.occupy());
         let has_run = self.turn_within(limit, posts, &mut |turn| {
             turn.is_logged = pace == Pace::Brief;
             applied = turn.apply_committed(entries, done, pace);
@@ -207,6 +208,10 @@ impl Turn<'_> {
                 pipeline.final_state = None;
                 self.stream.remove_final_state_file();
             }
+            if pace == Pace::Brief && self.store_waits(item.data.len()) {
+                return self.leave_rest(entries, done);
+            }
+            self.store.avoid_waits(pace == Pace::Brief);
             let is_plain = item.kind == EntryKind::Normal
                 && item.data.first() == Some(&MESSAGE)
                 && *expects_plain.get_or_insert_with(|| self.expects_plain(end))
@@ -281,6 +286,7 @@ impl Turn<'_> {
                 Some(message) => {
                     let directives = Directives::read(message.headers);
                     pace.admit(directives.may_purge() || self.changes_limits(&message))?;
+                    pace.admit(self.may_rewind(&message))?;
                     self.require(self.seq_before(&message))?;
                     self.require_table(index, &message, pace)?;
                     self.apply_message(&message, &directives, None);
@@ -385,8 +391,9 @@ impl Turn<'_> {
         let mut buffer = Vec::new();
         let message = body.message(&mut buffer).ok_or_else(|| self.unknown_entry(data))?;
         let before = message.last_seq;
-        let may_purge =
-            Directives::read(message.headers).may_purge() || self.changes_limits(&message);
+        let may_purge = Directives::read(message.headers).may_purge()
+            || self.changes_limits(&message)
+            || self.may_rewind(&message);
         let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
         self.require_table(index, &message, pace)?;
         let is_slow = |open: &mut OpenBatch| open.may_purge || open.bytes >= LONG_STEP_BYTES;
@@ -466,21 +473,27 @@ impl Turn<'_> {
         }
     }
 
+    /// Whether the store has this message's sequence, but not from the log. If the log has passed that
+    /// sequence, it was purged or the entry is a repeat.
+    fn may_rewind(&self, message: &Message<'_>) -> bool {
+        let seq = self.seq_before(message).saturating_add(1);
+        let position = self.ingest.pipeline.as_ref().and_then(|pipeline| pipeline.position);
+        seq <= self.store.last_seq() && !message.is_skipped() && position < Some(seq)
+    }
+
     /// Rewinds a store that has another message under this sequence. After a power cut, a store may
     /// hold messages that all logs have lost, and the next leader uses their sequences again.
     fn drop_diverged(&mut self, seq: u64, message: &Message<'_>) -> Result<(), StoreError> {
-        if seq > self.store.last_seq() || message.is_skipped() {
+        if !self.may_rewind(message) {
             return Ok(());
         }
-        // If the log has passed this sequence, it was purged or the entry is a repeat.
-        let position = self.ingest.pipeline.as_ref().and_then(|pipeline| pipeline.position);
         let found = &mut self.ingest.found;
-        let is_known = position >= Some(seq)
-            || match self.store.load(seq, found) {
-                Ok(()) => found.time_ns == message.time_ns,
-                // A message that was removed leaves nothing to compare.
-                Err(_) => !self.stream.is_reusing(seq),
-            };
+        let is_known = match self.store.load(seq, found) {
+            // A wrong length in the record, which its hash leaves out, changes the payload.
+            Ok(()) => found.time_ns == message.time_ns && found.payload() == message.payload,
+            // A message that was removed leaves nothing to compare.
+            Err(_) => !self.stream.is_reusing(seq),
+        };
         if is_known {
             return Ok(());
         }

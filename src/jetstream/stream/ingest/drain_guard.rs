@@ -97,6 +97,7 @@ impl Work for Postponed {
             let stream = drain_guard.stream.clone();
             return stream.clone().spawn_blocking(move || {
                 service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                    let _occupied = stream.occupy();
                     drain_guard.go_on(buffered, next, DiskWait::Allowed, posts);
                 });
             });

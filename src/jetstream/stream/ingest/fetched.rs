@@ -184,7 +184,7 @@ impl Stream {
         self: &Arc<Self>,
         work: impl FnOnce(&mut Turn<'_>) -> Result<(), StoreError>,
     ) -> bool {
-        let mut written = false;
+        let (mut written, _occupied) = (false, self.occupy());
         self.turn_outside_delivery(|turn| {
             // The stream may have left its group meanwhile, and be the only copy.
             if turn.is_replicated() {

@@ -97,6 +97,10 @@ impl Queued {
     /// The memory that a message takes besides its parts.
     const OVERHEAD: usize = size_of::<[usize; 4]>();
 
+    fn memory(&self) -> usize {
+        self.bytes() + self.len() * Self::OVERHEAD
+    }
+
     /// Adds copies of the messages up to the first that exceeds a limit. Returns how many.
     pub fn add<'a>(
         &mut self,
@@ -185,7 +189,7 @@ impl Inbox {
         if queue.is_empty() {
             queue.arrived = clock.now();
         }
-        if queue.bytes() + queue.len() * Queued::OVERHEAD >= PARKED_AHEAD {
+        if queue.memory() >= PARKED_AHEAD {
             queue.paused.extend(from.map(Endpoint::await_disk));
         }
         let messages = arrivals.iter().map(Incoming::new);
@@ -210,6 +214,11 @@ impl Inbox {
     /// The number of queued messages.
     pub fn queued(&self) -> usize {
         self.0.lock().buffered.len()
+    }
+
+    /// The memory of the queued messages.
+    pub fn queued_bytes(&self) -> usize {
+        self.0.lock().buffered.memory()
     }
 
     /// Releases the stream after the ingesting thread has failed, even if messages are queued.

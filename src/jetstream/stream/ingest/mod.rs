@@ -18,6 +18,7 @@
 //! | `limits.rs` | the limits and the time by which a replica removes messages |
 //! | `rosters.rs` | proposing and applying the consumers of an interest stream |
 //! | `fetched.rs` | snapshot state and catch-up messages from the leader |
+//! | `mended.rs` | the messages of a repair |
 //! | `rate.rs` | the rate limit |
 //! | `rules.rs` | the configuration, prepared for ingesting |
 //! | `timers.rs` | expiry, schedules and other deadlines |
@@ -44,6 +45,7 @@ mod fast;
 mod fetched;
 mod inbox;
 mod limits;
+mod mended;
 pub mod open;
 mod pipeline;
 mod plain;
@@ -68,12 +70,13 @@ use super::readers::Readers;
 use super::removals::Removals;
 use super::{JsAccount, State, Store, Stream};
 use crate::base::call::Call;
+use crate::base::fs::QUEUED_HIGH;
 use crate::base::histogram::Underway;
 use crate::base::tally::Held;
 use crate::base::{Mono, Rng};
 use crate::broker::{Arrival, Post, Posts};
 use crate::jetstream::common::footprint::Footprint;
-use crate::jetstream::common::log::CHECKPOINT_DELAY;
+use crate::jetstream::common::log::{CHECKPOINT_DELAY, WRITTEN};
 use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group;
@@ -200,6 +203,8 @@ struct Turn<'a> {
     began: Mono,
     is_spent: bool,
     waiting: DiskWait,
+    /// So many writes were queued at its start that it might have to make them itself.
+    is_disk_behind: bool,
     /// When the messages that it is ingesting reached the stream.
     arrived: Mono,
     /// The messages that it has ingested.
@@ -260,8 +265,8 @@ impl Stream {
             let rules = ingest.rules(self);
             let is_early = !options.sync_always || rules.config.persist_mode == PersistMode::Async;
             if let Store::File(store) = store {
-                // An early acknowledgement promises that a kill loses nothing, so the write comes before it.
-                store.write_behind().defer(!is_early || ingest.pipeline.is_some());
+                // The log's job makes the writes. A single server may have had no room for a log.
+                store.write_behind().defer(self.ctx.log.wal().is_some());
             }
             // Before the room, so that messages that are stored in between are not missed.
             let proposed_by_others = ingest.proposed_held.of_others() as u64;
@@ -293,11 +298,13 @@ impl Stream {
                 began: now,
                 is_spent: false,
                 waiting: DiskWait::Allowed,
+                is_disk_behind: is_file && self.ctx.queued_writes.bytes() >= QUEUED_HIGH,
                 arrived: now,
                 taken: 0,
             };
             work(&mut turn);
             let mut wants_sync = turn.finish();
+            turn.store.avoid_waits(false);
             let Turn { is_changed, mut failed, held, taken, .. } = turn;
             ingest.ids_held.set(store.get().ids().bytes());
             if is_changed {
@@ -335,8 +342,24 @@ impl Stream {
             } else {
                 ingest.check_invariants();
                 ingest.propose_batches(self, posts);
-                let waits = !self.ctx.log.is_released(position);
-                let acks = ingest.time_acks(&self.ctx, waits && !is_early);
+                // Answers that left at once could be overtaken by those of the next turn, which the log's job sends.
+                let has_answers = taken > 0 && redo.is_some() && !is_early;
+                let waits = has_answers || !self.ctx.log.is_released(position);
+                // An early acknowledgement promises that a kill loses nothing, so the write comes before it.
+                let awaits_write = is_early && is_alone && self.ctx.log.wal().is_some();
+                let mut acks = ingest.time_acks(&self.ctx, awaits_write || waits && !is_early);
+                if awaits_write && let Store::File(store) = &*store {
+                    // Once the error is known, the output has only refusals.
+                    let files = self.write_error().is_none().then(|| store.write_behind().clone());
+                    account.send_after_writes(
+                        files,
+                        posts.split_off(mark),
+                        std::mem::take(&mut acks),
+                    );
+                }
+                if awaits_write && is_changed {
+                    self.ctx.sync_soon(WRITTEN);
+                }
                 match held {
                     Some(held) if waits => account.send_after_sync(position, held, acks),
                     None if waits => account.send_after_sync(position, posts.split_off(mark), acks),
@@ -558,6 +581,7 @@ impl Turn<'_> {
         if self.waiting == DiskWait::Forbidden && self.waits_for_disk(message, &directives) {
             return (self.waiting, self.is_spent) = (DiskWait::Needed, true);
         }
+        self.store.avoid_waits(self.waiting == DiskWait::Forbidden);
         self.count_step(directives.may_be_slow());
         if let Err(error) = self.check_author(message, &directives) {
             return self.refuse(message.reply, &error);
@@ -599,7 +623,13 @@ impl Turn<'_> {
     fn waits_for_disk(&self, message: &Incoming<'_>, directives: &Directives<'_>) -> bool {
         !self.is_replicated()
             && self.rules.config.storage == StorageType::File
-            && (directives.may_purge() || self.store.waits_for_disk(message.len()))
+            && (directives.may_purge() || self.store_waits(message.len()))
+    }
+
+    /// Whether the store needs more than a queued write for `len` bytes.
+    #[inline]
+    fn store_waits(&self, len: usize) -> bool {
+        self.is_disk_behind || self.store.waits_for_disk(len)
     }
 
     /// Stores a message, or proposes it in a replicated stream. Returns its sequence.

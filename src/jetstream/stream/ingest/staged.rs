@@ -75,7 +75,7 @@ impl Turn<'_> {
             let counter = count(&mut checked, &counter, &incr);
             staged.counters.insert(checked.subject.to_vec(), counter);
         }
-        self.check_size(&checked)?;
+        self.check_size(&checked, Origin::Client)?;
         self.check_expected(directives, &checked.subject, staged)?;
         let is_schedule = self.check_schedule(directives, &mut checked, Some(staged))?;
         let rollup = if is_schedule { Some(&b"sub"[..]) } else { given(directives.rollup) };

@@ -3,7 +3,7 @@
 //! A turn's output (acknowledgements, republished messages, wake-ups of consumers) waits until the server's log is
 //! synced ([`crate::jetstream::common::log`]). So do the answers to gets, and consumers stop before the turn's
 //! messages. With a time in `sync_interval`, or `persist_mode: async`, only the acknowledgements leave early, also
-//! with replicas.
+//! with replicas: they wait for the write, which a kill cannot undo.
 //!
 //! A turn only queues its writes ([`WriteBehind`]). The log's job makes them before it sends the turn's output. A
 //! replicated stream has its messages in its Raft log, so nothing waits for its writes.
@@ -70,7 +70,7 @@ struct QueuedWrites(Weak<Stream>, WriteBehind);
 
 impl LaggingFiles for QueuedWrites {
     fn write(&self, _: u64) -> bool {
-        // The log keeps what has failed, so the acknowledgements are true all the same.
+        // The log keeps what has failed, so the acknowledgements that have waited for its sync are true all the same.
         if let (Err(error), Some(stream)) = (self.1.write_queued(), self.0.upgrade()) {
             stream.clone().spawn_blocking(move || stream.sync_failed(&error));
         }
@@ -162,6 +162,7 @@ impl Stream {
         let mut changed = Err(StoreError::Closed);
         let (waker, mut written) = mpsc::channel(1);
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            let _occupied = self.occupy();
             self.turn(posts, |turn| {
                 changed = change(turn.store);
                 turn.is_changed = true;

@@ -87,6 +87,13 @@ impl Bench {
     fn answered(&self) -> Vec<String> {
         self.answers.0.lock().iter().map(|(to, _)| to.clone()).collect()
     }
+
+    /// Waits until so many answers have come. The log's job sends them, after its writes.
+    async fn await_answers(&self, count: usize) {
+        while self.answered().len() < count {
+            tokio::task::yield_now().await;
+        }
+    }
 }
 
 fn config() -> StreamConfig {
@@ -120,9 +127,7 @@ async fn nothing_is_acknowledged_before_it_is_durable() {
         checked += answered.len();
         tokio::task::yield_now().await;
     }
-    while bench.answered().len() < 400 {
-        tokio::task::yield_now().await;
-    }
+    bench.await_answers(400).await;
     assert!(checked > 0);
 }
 
@@ -184,8 +189,10 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
     ] {
         for operation in 1.. {
             let bench = Bench::new(CrashFs::default(), false);
-            let stream = create_stream(&bench.account, config.clone(), false).unwrap();
-            (1..=4).for_each(|key| bench.publish(&format!("k.{key}"), "", b"old"));
+            create_stream(&bench.account, config.clone(), false).unwrap();
+            (1..=4).for_each(|key| bench.publish(&format!("k.{key}"), "_R.old", b"old"));
+            bench.await_answers(4).await;
+            let frozen_from = bench.fs.operations() + operation;
             bench.fs.fail_at(operation, Fault::Freeze);
             for key in 1..=4 {
                 let (commit, reply) =
@@ -195,13 +202,15 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
                 );
                 bench.publish_with(&format!("k.{key}"), reply, &headers, &vec![0; 300_000]);
             }
-            // Another thread stores rollups.
-            while stream.inbox.is_busy() {
+            // Other threads store rollups and write the files.
+            let has_ack = || bench.answers.0.lock().iter().any(|(_, it)| it.contains("\"seq\":8"));
+            while !has_ack() && bench.fs.operations() < frozen_from {
                 tokio::task::yield_now().await;
             }
+            let is_acked = has_ack();
             let state = Bench::new(bench.fs.kill(), false).account.stream("S").unwrap().state();
             assert!(state.messages >= 4 && [4, 8].contains(&state.last_seq), "{state:?}");
-            if bench.answers.0.lock().iter().any(|(_, answer)| answer.contains("\"seq\":8")) {
+            if is_acked {
                 assert_eq!((state.first_seq, state.last_seq), (5, 8));
                 break;
             }
@@ -230,13 +239,12 @@ async fn a_disk_that_fails_ends_it() {
     let bench = Bench::new(CrashFs::default(), false);
     create_stream(&bench.account, config(), false).unwrap();
     bench.publish("foo", "_R.1", b"");
+    bench.await_answers(1).await;
     bench.fs.fail_at(1, Fault::NoSpace);
     bench.publish("foo", "_R.2", b"");
-    assert_eq!(bench.answered(), ["_R.1"]);
     bench.account.ctx.broken().await;
-    while bench.answered().len() < 2 {
-        tokio::task::yield_now().await;
-    }
+    bench.await_answers(2).await;
+    assert!(!bench.answered().contains(&"_R.2".to_owned()));
     let (subject, advisory) = &bench.answers.0.lock()[1];
     assert_eq!(subject, "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE");
     let kind = "\"type\":\"io.nats.jetstream.advisory.v1.server_out_of_space\"";
@@ -249,9 +257,7 @@ async fn what_was_deleted_stays_so() {
         let bench = Bench::new(CrashFs::default(), always);
         let stream = create_stream(&bench.account, config(), false).unwrap();
         (1..=3).for_each(|n| bench.publish("foo", &format!("_R.{n}"), b""));
-        while bench.answered().len() < 3 {
-            tokio::task::yield_now().await;
-        }
+        bench.await_answers(3).await;
         for (seq, erase) in [(1, false), (3, true)] {
             assert!(stream.delete_message(seq, erase).await.unwrap());
             let after = Bench::new(bench.fs.crash(seq), always).account.stream("S").unwrap();

@@ -76,7 +76,7 @@ fn run(stream: &Stream, task: Task) -> Result<(), StoreError> {
     let Some(batch) = with_files(stream, begin)? else { return Ok(()) };
     waited(stream, batch.run())?;
     let now_ns = stream.ctx.now_ns();
-    let has_swept = with_files(stream, |store| {
+    let has_swept = changing_files(stream, |store| {
         if task == Task::Upkeep || store.wants_maintenance() {
             store.maintain()?;
         }
@@ -92,7 +92,7 @@ fn run(stream: &Stream, task: Task) -> Result<(), StoreError> {
     }
     let Some(checkpoint) = with_files(stream, FileStore::begin_checkpoint)? else { return Ok(()) };
     let written = waited(stream, checkpoint.write())?;
-    with_files(stream, |store| store.finish_checkpoint(written))?;
+    changing_files(stream, |store| store.finish_checkpoint(written))?;
     Ok(())
 }
 
@@ -104,6 +104,15 @@ fn with_files<T>(
         Store::File(store) => work(store).map(Some),
         Store::Memory(_) => Ok(None),
     }
+}
+
+/// Like [`with_files`], for work that waits for the disk.
+fn changing_files<T>(
+    stream: &Stream,
+    work: impl FnOnce(&mut FileStore) -> Result<T, StoreError>,
+) -> Result<Option<T>, StoreError> {
+    let _occupied = stream.occupy();
+    with_files(stream, work)
 }
 
 /// Reports the result of disk work to the store, which must learn of a failure.

@@ -1,9 +1,9 @@
 //! Gives each new consumer, and each change of filters, a place in its stream's log.
 //!
-//! The consumer's leader asks the stream's for an index, and waits until its own replica of the stream has
-//! applied that. It then starts on all that was confirmed before, and on nothing that was removed.
+//! The consumer's leader waits until its own replica of the stream is current, as a get does. It then starts on
+//! all that was confirmed before, and on nothing that was removed.
 //!
-//! The leader of an interest stream first removes what deleted consumers have left, for which the
+//! The leader of an interest stream is asked for the index. It first removes what deleted consumers have left, for which the
 //! newcomers do not count, and then proposes a [`Roster`] with them. So no consumer inherits a backlog, and
 //! no leader drops a message for lack of a consumer that was confirmed.
 
@@ -12,7 +12,8 @@ use super::roster::Roster;
 use super::state::{SOON, Timer};
 use crate::base::json;
 use crate::jetstream::common::questions::Question;
-use crate::jetstream::group::ReplicaState;
+use crate::jetstream::group::{READ_TIMEOUT, ReplicaState};
+use crate::jetstream::plan::extensions::StreamExtensions;
 use crate::jetstream::stream::{Stream, StreamConsumer, retention};
 use crate::model::RetentionPolicy;
 use crate::raft::core::HEARTBEAT;
@@ -22,8 +23,6 @@ use std::time::Duration;
 
 /// A request is first repeated after this time, since the stream may be between two leaders.
 const REPEAT: Duration = Duration::from_millis(100);
-/// How long a consumer waits for a stream that keeps its messages whoever reads them.
-const PATIENCE: Duration = HEARTBEAT.saturating_mul(2);
 
 /// It is sent as an info request, which a leader without rosters answers in its way.
 #[derive(Debug, Serialize, Deserialize)]
@@ -212,27 +211,39 @@ impl Replica {
     /// Whether a new consumer can begin here without [`Replica::await_admission`].
     pub fn admits_at_once(&self) -> bool {
         let is_interest = self.assignment().config.retention == RetentionPolicy::Interest;
-        let is_alone = !self.lifecycle.is_replicated();
-        let is_settled = is_alone && self.state.lock().admissions.waiting_from.is_none();
-        self.leads() && (!is_interest || is_settled)
+        let is_settled = !is_interest || self.state.lock().admissions.waiting_from.is_none();
+        self.leads() && !self.lifecycle.is_replicated() && is_settled
             || self.has_leader_without_stamps() == Some(true)
     }
 
     /// Waits until the consumers in this server's table have their place in the log, and this replica has
-    /// reached it. Returns false if that `is_needed` no more, or if this replica lags too much. Without
-    /// interest retention, a stream that has no leader holds nobody up for long.
+    /// reached it. Returns false if that `is_needed` no more, or if this replica lags too much.
     pub async fn await_admission(self: &Arc<Self>, is_needed: impl Fn() -> bool) -> bool {
         let Some(node) = self.node() else { return false };
         let (clock, admit_until) = (self.ctx.hub.env.clock(), node.committed_index());
         let (began, request) = (clock.now(), json::compact(&AdmissionRequest { admit_until }));
-        let mut answers = node.subscribe_replies(node.inbox("R"));
+        let mut answers = None;
         while is_needed() && self.state() != ReplicaState::Stopped && !self.ctx.tasks.is_cancelled()
         {
-            let waited = clock.now().since(began);
-            let is_patient = self.assignment().config.retention == RetentionPolicy::Interest;
-            if self.admits_at_once() || waited >= PATIENCE && !is_patient {
+            let (waited, assignment) = (clock.now().since(began), self.assignment());
+            if self.admits_at_once() {
                 return true;
             }
+            if assignment.config.retention != RetentionPolicy::Interest {
+                let group = self.group();
+                if let Some(group) = &group {
+                    let is_current = group.await_current().await.is_ok();
+                    if is_current || StreamExtensions::has_local_reads(&assignment.config) {
+                        return true;
+                    }
+                }
+                clock.sleep(REPEAT).await;
+                if group.is_some_and(|group| !group.awaits_leader()) {
+                    return false;
+                }
+                continue;
+            }
+            let answers = answers.get_or_insert_with(|| node.subscribe_replies(node.inbox("R")));
             node.send(self.info_subject().as_bytes(), answers.subject(), &request);
             let Some(answer) = answers.next((waited / 4).clamp(REPEAT, HEARTBEAT)).await else {
                 continue;
@@ -241,7 +252,7 @@ impl Replica {
                 return true;
             };
             let is_there = || self.group().is_none_or(|it| it.status().applied >= admitted_at);
-            return self.wait_until(Some(PATIENCE), is_there).await;
+            return self.wait_until(Some(READ_TIMEOUT), is_there).await;
         }
         false
     }

@@ -2,7 +2,7 @@
 //! more from the leader. Go: `processSnapshot`.
 
 use super::{Entry, FinalState, Replica};
-use crate::base::json;
+use crate::base::{json, tasks};
 use crate::broker::service;
 use crate::jetstream::group::{Group, Owner, ReplicaState, Transition};
 use crate::jetstream::stream::{Store, Stream};
@@ -57,7 +57,7 @@ pub struct SyncRequest {
 
 /// What the parts of a catch-up amount to so far.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
+pub(super) enum Progress {
     Partial,
     Complete,
     /// One is unreadable, out of order, or cannot be stored.
@@ -65,7 +65,7 @@ enum Progress {
 }
 
 /// Why an attempt has failed.
-struct Failure {
+pub(super) struct Failure {
     problem: &'static str,
     /// Time until the same leader is asked again.
     pause: Duration,
@@ -86,7 +86,7 @@ pub(super) fn leadership(group: &Group) -> (Option<PeerId>, u64) {
 
 /// Steps down in a catch-up. Such a replica is elected if the others lack entries of its log, and they can
 /// win once they have them. A quorum is not enough: it may lack the messages, too, unlike the one that lags.
-async fn pass_log_on(group: &Group) {
+pub(super) async fn pass_log_on(group: &Group) {
     let lagging = || {
         let status = group.status();
         let mut others = status.peers.iter().filter(|it| status.is_leader && it.id != status.id);
@@ -106,11 +106,30 @@ fn is_readable(part: &[u8]) -> bool {
     }
 }
 
+fn store_parts(stream: &Arc<Stream>, request: &SyncRequest, parts: &[&[u8]]) -> Progress {
+    let fits =
+        stream.ctx.hub.env.space().has_room_for(parts.iter().map(|it| it.len() as u64).sum());
+    // The state is durable before the last message, after which a restart would not ask again.
+    let messages = parts.iter().copied().filter(|part| !stream.take_final_state(part));
+    let messages = Vec::from_iter(messages);
+    if !fits || !stream.store_fetched(messages.into_iter()) {
+        Progress::Refused
+    } else if stream.state().last_seq >= request.last_seq {
+        Progress::Complete
+    } else {
+        Progress::Partial
+    }
+}
+
 impl Replica {
+    /// The stream's account and name, for the log.
+    pub(super) fn label(&self) -> String {
+        let assignment = self.assignment();
+        format!("{} > {}", assignment.account(), assignment.config.name)
+    }
+
     pub(super) fn warn(&self, problem: &str) {
-        let (assignment, log) = (self.assignment(), &self.ctx.hub.log);
-        let (account_name, name) = (assignment.account(), &assignment.config.name);
-        log.warn(format_args!("Catchup for stream '{account_name} > {name}': {problem}"));
+        self.ctx.hub.log.warn(format_args!("Catchup for stream '{}': {problem}", self.label()));
     }
 
     /// Whether this replica lacks messages that it has to fetch from the leader.
@@ -163,7 +182,7 @@ impl Replica {
         (had, last_seq): (u64, u64),
         min_applied: u64,
     ) -> bool {
-        let is_complete = || !self.is_damaged() && stream.state().last_seq >= last_seq;
+        let is_complete = || stream.state().last_seq >= last_seq;
         let goes_on = || self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled();
         let clock = stream.ctx.hub.env.clock();
         self.lifecycle.apply_for(group, Transition::BeginCatchUp);
@@ -186,8 +205,7 @@ impl Replica {
             if status.is_leader && status.commit >= status.last.1 {
                 pass_log_on(group).await;
             }
-            // A repair begins by removing the messages.
-            if !self.is_damaged() && !stream.ctx.hub.env.space().admits(0) {
+            if !stream.ctx.hub.env.space().admits(0) {
                 clock.sleep(PAUSE).await;
                 continue;
             }
@@ -205,14 +223,10 @@ impl Replica {
                 }
                 source = others[turns.next().unwrap_or(0) % others.len()].id.to_string();
             }
-            let first_seq = match self.is_damaged() {
-                true => stream.config().first_seq.max(1),
-                false => stream.state().last_seq + 1,
-            };
             let peer = stream.ctx.peer_id().to_string();
             let request = SyncRequest {
                 peer,
-                first_seq,
+                first_seq: stream.state().last_seq + 1,
                 last_seq,
                 delete_ranges: true,
                 min_applied,
@@ -223,7 +237,7 @@ impl Replica {
             // The next leader may have other messages under the sequences that the last one had removed.
             stream.forget_final_state();
             let asked = leadership(group);
-            let store = |parts: &[&[u8]]| self.store_parts(stream, group, &request, parts);
+            let store = |parts: &[&[u8]]| store_parts(stream, &request, parts);
             if let Err(Failure { problem, pause }) = self.fetch(group, &request, store).await {
                 self.warn(&format!("will retry: {problem}"));
                 clock.sleep(PAUSE).await;
@@ -242,42 +256,14 @@ impl Replica {
         if !is_saved {
             return false;
         }
-        let (assignment, log) = (self.assignment(), &stream.ctx.hub.log);
-        let (account_name, name) = (assignment.account(), &stream.name);
-        log.info(format_args!("Catchup for stream '{account_name} > {name}' complete"));
+        self.ctx.hub.log.info(format_args!("Catchup for stream '{}' complete", self.label()));
         self.compare_again();
         self.update_direct_subscriptions();
         true
     }
 
-    fn store_parts(
-        &self,
-        stream: &Arc<Stream>,
-        group: &Arc<Group>,
-        request: &SyncRequest,
-        parts: &[&[u8]],
-    ) -> Progress {
-        let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
-        if is_served && self.is_damaged() && stream.rewind(0) {
-            stream.clear_damage_mark();
-            self.lifecycle.apply_for(group, Transition::BeginRepair);
-        }
-        let fits =
-            stream.ctx.hub.env.space().has_room_for(parts.iter().map(|it| it.len() as u64).sum());
-        // The state is durable before the last message, after which a restart would not ask again.
-        let messages = parts.iter().copied().filter(|part| !stream.take_final_state(part));
-        let messages = Vec::from_iter(messages);
-        if !fits || !stream.store_fetched(messages.into_iter()) {
-            Progress::Refused
-        } else if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
-            Progress::Complete
-        } else {
-            Progress::Partial
-        }
-    }
-
     /// Sends a request, and passes the parts of its answer to `take`.
-    async fn fetch(
+    pub(super) async fn fetch(
         &self,
         group: &Arc<Group>,
         request: &SyncRequest,
@@ -323,6 +309,8 @@ impl Replica {
             } else if has_ended {
                 return Err("catchup ended early".into());
             }
+            // Other replicas get their turn even if parts never run out.
+            tasks::yield_now().await;
             deadline = clock.now().after(NEXT);
         }
         Ok(())

@@ -8,6 +8,8 @@
 //! before a restart or from a catch-up.
 
 use super::Replica;
+use super::damage::Damage;
+use super::records::RANGES_MAX;
 use super::state::{SOON, Timer};
 use super::verdict::{Outcome, Report, Reports};
 use crate::base::{Mono, json};
@@ -15,6 +17,7 @@ use crate::jetstream::group::Group;
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::PeerId;
 use crate::store::digest::Digest;
+use crate::store::file::state::Gaps;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +26,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(600);
 /// The first and the longest wait for digests. A follower that lags reaches the tick late.
 const ANSWER_WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(32));
+/// Members that differ without a majority ask for the silent ones until the wait has grown to this.
+const SILENT_WAIT: Duration = Duration::from_secs(16);
 /// How long after its start a replica puts off snapshots for a comparison.
 const FIRST_WAIT: Duration = Duration::from_secs(30);
 /// Begins the inboxes of requests between servers.
@@ -36,6 +41,10 @@ pub(super) struct Comparison {
     round: u64,
     /// See [`Report::is_confirmed`].
     is_confirmed: bool,
+    /// See [`Report::is_copy`].
+    is_copy: bool,
+    /// The delay before the next one, if the last one has left a question open.
+    delay: Option<Duration>,
     /// When the replica was opened, until it has compared or knows that it cannot.
     unchecked_since: Option<Mono>,
     /// How many have found that this replica differs.
@@ -84,16 +93,25 @@ impl Replica {
     /// Where a digest goes for a tick with this token, and its message; `None` if this replica's is of no
     /// use. May be called under the stream's lock.
     pub(in crate::jetstream::stream) fn report(
-        &self,
+        self: &Arc<Self>,
         stream: &Stream,
         token: &[u8],
         (digest, leads): (Digest, bool),
     ) -> Option<(Vec<u8>, Vec<u8>)> {
+        // The leader of a restored or scaled stream never asks for a comparison, but its followers need its
+        // content. An only copy that moves sums up nothing.
+        if !digest.has_content() && stream.config().num_replicas > 1 {
+            self.scrub_soon();
+        }
         // With `cluster_traffic: owner`, a tenant's leaf node may have written the entry.
         let is_token = token.iter().all(u8::is_ascii_alphanumeric);
-        let is_confirmed = self.state.lock().comparison.is_confirmed;
-        let report = Report { peer: self.ctx.peer_id().to_string(), leads, is_confirmed, digest };
-        (is_token && !self.has_unsent_damage() && !stream.is_unreliable())
+        let Comparison { is_confirmed, is_copy, .. } = self.state.lock().comparison;
+        // A follower may have missed the purge that has ended the report of a loss.
+        let told = if leads { RANGES_MAX } else { 0 };
+        let lost = stream.lost_messages().seqs.ranges().iter().take(told).copied().collect();
+        let peer = self.ctx.peer_id().to_string();
+        let report = Report { peer, leads, is_confirmed, is_copy, digest, lost };
+        (is_token && !stream.is_unreliable())
             .then(|| ([INBOX_PREFIX.as_bytes(), token].concat(), json::compact(&report)))
     }
 
@@ -137,8 +155,31 @@ impl Replica {
 
     /// To be called when it begins to fetch messages, whose sender may have lost some.
     pub(super) fn doubt_messages(self: &Arc<Self>) {
-        self.state.lock().comparison.is_confirmed = false;
+        let mut state = self.state.lock();
+        (state.comparison.is_confirmed, state.comparison.is_copy) = (false, true);
+        drop(state);
         self.compare_again();
+    }
+
+    /// Has it compare after a delay that doubles, until only new messages lead to another comparison.
+    pub(super) fn compare_later(self: &Arc<Self>) {
+        let (now, mut state) = (self.ctx.hub.env.clock().now(), self.state.lock());
+        let delay = state.comparison.delay.map_or(ANSWER_WAIT.0, |delay| INTERVAL.min(delay * 2));
+        state.comparison.delay = Some(delay);
+        if !matches!(state.comparison.phase, Phase::Done(..)) {
+            state.comparison.phase = Phase::Done(now, 0);
+        }
+        drop(state);
+        if delay < INTERVAL {
+            self.set_timer(Timer::NextComparison, delay);
+        }
+    }
+
+    /// To be called when a scrub has summed up the content, which the last comparison may have lacked.
+    pub(super) fn compare_content_soon(self: &Arc<Self>) {
+        if self.state.lock().comparison.delay.is_some() {
+            self.compare_later();
+        }
     }
 
     /// To be called now and then while the stream is written to.
@@ -169,7 +210,8 @@ impl Replica {
         drop(state);
         let (replica, stream) = (self.clone(), stream.clone());
         self.ctx.comparisons.spawn_in_steps(async move {
-            let outcome = replica.compare(&group, round).await;
+            let (outcome, lost) = replica.compare(&group, round).await.unzip();
+            lost.inspect(|lost| _ = stream.note_lost_messages(lost));
             replica.conclude(&stream, &group, round, outcome);
         });
     }
@@ -182,8 +224,9 @@ impl Replica {
             && !self.ctx.tasks.is_cancelled()
     }
 
-    /// Asks for ticks until one brings the digests of this replica and its leader.
-    async fn compare(&self, group: &Arc<Group>, round: u64) -> Option<Outcome> {
+    /// Asks for ticks until one brings the digests of this replica and its leader. Also returns what the leader
+    /// reports as lost.
+    async fn compare(&self, group: &Arc<Group>, round: u64) -> Option<(Outcome, Gaps)> {
         let (node, mut wait) = (self.node()?, ANSWER_WAIT.0);
         let request = json::compact(&DigestRequest::Tick(self.assignment().group.name.clone()));
         while self.is_comparing(group, round) && group.leader().is_some() {
@@ -197,12 +240,13 @@ impl Replica {
             while !reports.are_enough() && self.ctx.hub.env.clock().now() < end {
                 match answers.next(SOON).await.map(|it| json::from_slice_exactly(&it.payload)) {
                     Some(Ok(report)) => reports.add(report),
-                    Some(Err(_)) => return Some(Outcome::AwaitsNextLeader),
+                    Some(Err(_)) => return Some((Outcome::AwaitsNextLeader, Gaps::default())),
                     None => self.is_comparing(group, round).then_some(())?,
                 }
             }
-            if let Some(outcome) = reports.outcome() {
-                return Some(outcome);
+            let awaits_member = reports.need_silent_member() && wait < SILENT_WAIT;
+            if let Some(outcome) = reports.outcome().filter(|_| !awaits_member) {
+                return Some((outcome, reports.lost()));
             }
             wait = ANSWER_WAIT.1.min(wait * 2);
         }
@@ -225,12 +269,22 @@ impl Replica {
             return;
         }
         comparison.phase = match outcome {
-            Some(Outcome::Settled { last_seq: seq, .. } | Outcome::LeaderDiffers(seq)) => {
-                Phase::Done(now, seq)
-            }
+            Some(
+                Outcome::Settled { last_seq: seq, .. }
+                | Outcome::LeaderDiffers(seq)
+                | Outcome::LacksContent(seq),
+            ) => Phase::Done(now, seq),
             _ => Phase::Due,
         };
-        comparison.is_confirmed |= matches!(outcome, Some(Outcome::Settled { confirms: true, .. }));
+        match outcome {
+            Some(Outcome::Settled { confirms: true, .. }) => {
+                (comparison.is_confirmed, comparison.is_copy, comparison.delay) =
+                    (true, false, None);
+            }
+            Some(Outcome::LacksContent(_)) => _ = comparison.delay.get_or_insert(SOON),
+            Some(Outcome::Differs(..) | Outcome::HandOver(_)) => comparison.is_confirmed = false,
+            _ => {}
+        }
         if !matches!(outcome, None | Some(Outcome::Differs(..) | Outcome::HandOver(_))) {
             comparison.unchecked_since = None;
         }
@@ -240,8 +294,13 @@ impl Replica {
             Some(Outcome::Settled { .. } | Outcome::AwaitsNextLeader) => {}
             Some(Outcome::Differs(own, theirs)) => {
                 self.warn(&format!("this replica has {own}, its leader {theirs}"));
-                stream.begin_repair();
+                stream.begin_repair(Damage { differs: true, ..Damage::default() });
             }
+            Some(Outcome::LacksContent(_)) if stream.lock().store.get().content_sum().is_some() => {
+                self.compare_later();
+            }
+            // The end of its scrub leads to the next comparison.
+            Some(Outcome::LacksContent(_)) => {}
             Some(Outcome::LeaderDiffers(_)) => {
                 let doubt = json::compact(&DigestRequest::Doubt(group.name.clone()));
                 self.node().inspect(|node| node.send(self.info_subject().as_bytes(), b"", &doubt));

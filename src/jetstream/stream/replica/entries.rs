@@ -70,6 +70,19 @@ pub struct Stamp<'a> {
 }
 
 impl<'a> Message<'a> {
+    /// A stored message, as a catch-up sends it: with its own sequence in `last_seq`.
+    pub(super) fn of_stored(found: &'a crate::store::stream::StoredMessage) -> Self {
+        let (subject, headers, payload) = (found.subject(), found.headers(), found.payload());
+        Self {
+            last_seq: found.seq,
+            time_ns: found.time_ns,
+            subject,
+            headers,
+            payload,
+            ..Self::default()
+        }
+    }
+
     /// Appends the encoded message to `out`, without the op code.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let short = |bytes: &'a [u8]| &bytes[..bytes.len().min(usize::from(u16::MAX))];

@@ -1,9 +1,10 @@
 //! The sending side of a catch-up: sends a replica the messages that it lacks. Go: `runCatchup`.
 
 use super::catch_up::{LONG_PAUSE, POLL, SyncRequest};
+use super::damage::Damage;
 use super::entries::{MESSAGE, Message};
 use super::{FinalState, Gap, Replica};
-use crate::base::{Mono, json, text};
+use crate::base::{Mono, json, tasks, text};
 use crate::broker::{Posts, service};
 use crate::jetstream::group::{Group, Node, ReplicaState};
 use crate::jetstream::stream::Stream;
@@ -203,7 +204,7 @@ impl Replica {
                         self.post_batch(stream, &mut window, (request, next), (to, &inbox), posts);
                 });
                 next = posted.map_err(|e| {
-                    stream.repair_after(&e);
+                    Damage::behind(&e).map(|damage| stream.begin_repair(damage));
                     format!("Error loading message for catchup: {e}")
                 })?;
             }
@@ -221,6 +222,8 @@ impl Replica {
             } else if is_stalled {
                 return Err("stalled".to_owned());
             }
+            // Other replicas get their turn even if acks never run out.
+            tasks::yield_now().await;
             let first_ack = acks.next(POLL).await;
             for ack in first_ack.into_iter().chain(acks.arrived()) {
                 if !ack.payload.is_empty() {
@@ -253,7 +256,6 @@ impl Replica {
         let (last, mut is_over) = (request.last_seq, false);
         while !is_over {
             let seq = stream.part(next, last, &mut found, &mut part)?;
-            self.state.lock().only_copy.note_sent(seq);
             window.sent(seq, part.len(), now);
             next = seq + 1;
             is_over = next > last || window.bytes >= end || !window.has_room(now);
@@ -286,10 +288,7 @@ impl Stream {
         let seq = match loaded {
             Ok(()) => found.seq.min(last + 1),
             Err(StoreError::Eof | StoreError::NotFound) => last + 1,
-            Err(e) => {
-                let lost = self.replica().and_then(|replica| replica.lost_for_good(&e));
-                lost.ok_or(e)?.clamp(next, last) + 1
-            }
+            Err(e) => return Err(e),
         };
         if seq > next {
             let state = self.state();
@@ -300,15 +299,7 @@ impl Stream {
         }
         out.clear();
         out.push(MESSAGE);
-        Message {
-            last_seq: seq,
-            time_ns: found.time_ns,
-            subject: found.subject(),
-            headers: found.headers(),
-            payload: found.payload(),
-            ..Message::default()
-        }
-        .encode(out);
+        Message::of_stored(found).encode(out);
         Ok(seq)
     }
 }

@@ -1,7 +1,8 @@
-//! Fetches the ids of messages that were removed before this replica could get them. It has to
-//! recognize their repeats once it leads.
+//! Fetches the ids of messages that were removed before this replica could get them, or whose records it
+//! has lost. It has to recognize their repeats once it leads.
 
 use super::Replica;
+use super::questions::ANSWER_TIMEOUT;
 use crate::base::json;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::Stream;
@@ -31,14 +32,16 @@ impl IdsRequest {
 }
 
 impl Replica {
-    /// Adds the leader's ids after `seq`, where the store ended before it caught up. Without an answer,
-    /// this replica knows only those of its messages. Blocks.
+    /// Adds the leader's ids after `seq`, up to which this replica knows all. Without an answer,
+    /// it knows only those of its messages. Blocks.
     pub(super) async fn fetch_ids(&self, stream: &Arc<Stream>, group: &Arc<Group>, mut seq: u64) {
         let (state, mut ids) = (stream.state(), Vec::new());
         let has_all = state.first_seq <= seq + 1 && state.num_deleted == 0;
-        if has_all || stream.config().duplicate_window.0 <= 0 {
+        if has_all || seq >= state.last_seq || stream.config().duplicate_window.0 <= 0 {
             return;
         }
+        // A server that has just started finds its losses before it hears of the leader.
+        group.wait_until(Some(ANSWER_TIMEOUT), || group.leader().is_some()).await;
         while seq < state.last_seq {
             let request = json::compact(&IdsRequest { ids_after: seq });
             let answer = self.ask_leader(group, &request).await;

@@ -6,9 +6,13 @@
 //! | `state.rs` | what it remembers, and its timers |
 //! | `owner.rs` | handling the group's events |
 //! | `drain.rs` | answering publishers before a planned hand-over |
+//! | `reads.rs` | which gets this replica answers |
 //! | `entries.rs` | log entries, in upstream's encoding |
 //! | `archive.rs` | consumer states for a backup |
-//! | `repair.rs` | repairing damaged files |
+//! | `damage.rs` | which of its messages are damaged |
+//! | `scrub.rs` | reading all messages, to find damage |
+//! | `repair.rs` | replacing damaged or wrong messages |
+//! | `records.rs` | reading the records of another member for that |
 //! | `compare.rs` | finding out whether it differs from the others |
 //! | `verdict.rs` | which replica is right then |
 //! | `reopened.rs` | which messages were published since the replica was opened |
@@ -37,24 +41,27 @@ mod admission;
 mod archive;
 mod catch_up;
 mod compare;
+mod damage;
 mod drain;
 pub mod entries;
 mod feed;
 mod final_state;
 mod known_consumers;
 mod missed_ids;
-mod only_copy;
 mod owner;
 mod questions;
+mod reads;
+mod records;
 mod reopened;
 mod repair;
 mod roster;
+mod scrub;
 mod state;
 mod verdict;
 
+pub(super) use damage::mark_holes;
 pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, Stamp, batch_head};
 pub(super) use final_state::FinalState;
-pub(super) use repair::mark_holes;
 pub(super) use roster::{LoggedRoster, Roster};
 
 use super::{JsAccount, Stream, retention};
@@ -72,12 +79,7 @@ use crate::raft::log::LogError;
 use crate::raft::wire::{Batch, EntryKind, PeerId};
 use state::State;
 use std::ops::Deref;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-/// The queue group for direct gets, so that only one replica responds to each.
-const DIRECT_GROUP: &[u8] = b"_sys_";
 
 /// The cluster state of a stream on this server.
 #[derive(Debug)]
@@ -112,17 +114,6 @@ impl Stream {
     /// Whether other servers have the stream, too.
     pub fn is_replicated(&self) -> bool {
         self.replica.load().as_ref().is_some_and(|replica| replica.lifecycle.is_replicated())
-    }
-
-    /// Whether this replica may answer gets: one that is cut off may lack what others have acknowledged.
-    /// It then leaves direct gets to those.
-    pub(in crate::jetstream) fn is_in_touch(&self) -> bool {
-        let Some(replica) = &*self.replica.load() else { return true };
-        let is_in_touch = replica.group().is_none_or(|group| group.is_in_touch());
-        if !is_in_touch {
-            replica.set_timer(state::Timer::DirectGets, Duration::ZERO);
-        }
-        is_in_touch
     }
 
     /// Starts the stream's replica. `is_new` means the assignment was just created and its client
@@ -226,8 +217,6 @@ impl Replica {
             self.begin_leading(stream, 0, role);
             return Ok(());
         }
-        let unshared = if group.peers.len() == 1 { stream.state().last_seq } else { 0 };
-        self.state.lock().only_copy = only_copy::OnlyCopy::up_to(unshared);
         let node = self.node().ok_or(LogError::NoPeers)?;
         let is_interest = stream.config().retention == RetentionPolicy::Interest;
         let first = (is_new && is_interest).then(|| LoggedRoster::first(node.committed_index()));
@@ -252,9 +241,11 @@ impl Replica {
         };
         let group = self.start_group(setup, Arc::downgrade(self))?;
         self.check_holes(stream);
-        if !is_new {
+        if is_new {
+            self.scrub_later();
+        } else {
             stream.resume_final_state();
-            stream.scrub();
+            self.scrub(stream);
             self.load_roster(stream, &group);
             if group.status().is_doubtful && stream.state().last_seq > 0 {
                 self.state.lock().opened.doubt_end();
@@ -263,6 +254,10 @@ impl Replica {
         // A follower of an idle stream has no change that would plan what is overdue.
         stream.begin();
         group.begin();
+        if self.is_damaged() {
+            // The repair needs no leader.
+            group.repeat_leader();
+        }
         Ok(())
     }
 
@@ -432,59 +427,6 @@ impl Replica {
         );
     }
 
-    /// Subscribes to direct gets, if the configuration allows them and this replica has caught up.
-    fn update_direct_subscriptions(self: &Arc<Self>) {
-        let stream = self.stream.upgrade().filter(|stream| stream.replica().is_some());
-        let Some((account, stream)) = stream.and_then(|it| Some((it.account.upgrade()?, it)))
-        else {
-            return;
-        };
-        let config = stream.config();
-        let mut names = Vec::new();
-        if config.allow_direct {
-            names.push(config.name.clone());
-        }
-        let origin = config.mirror.as_ref().filter(|mirror| !names.contains(&mirror.name));
-        let origin = origin.filter(|_| config.mirror_direct);
-        // Tolerate some lag, since a follower under load is always a little behind. A replica that
-        // already serves direct gets continues during an election.
-        let answers = !self.state.lock().direct.is_empty();
-        let lags = self.group().filter(|_| !answers && !self.leads()).is_some_and(|group| {
-            let status = group.status();
-            status.leader.is_none() || status.catches_up || status.applied < status.commit / 10 * 9
-        });
-        let lags = lags
-            || self.group().is_some_and(|group| !group.is_in_touch())
-            || stream.awaits_final_state();
-        if self.lifecycle.has_failed() {
-            names.clear();
-        } else if (config.allow_direct || origin.is_some()) && (lags || self.is_catching_up()) {
-            names.clear();
-            self.update_direct_subscriptions_soon();
-        } else if let Some(origin) = origin {
-            // Only the leader knows a mirror's lag behind its origin. As upstream, a follower
-            // answers once it is current with the leader.
-            let leader = self.group().and_then(|group| group.leader());
-            if leader.is_some_and(|leader| leader != stream.ctx.peer_id()) {
-                stream.caught_up.store(true, Ordering::Relaxed);
-            }
-            if stream.has_caught_up() {
-                names.push(origin.name.clone());
-            }
-        }
-        let subjects = names.iter().flat_map(|name| {
-            [format!("$JS.API.DIRECT.GET.{name}"), format!("$JS.API.DIRECT.GET.{name}.>")]
-        });
-        let new = subjects.map(|subject| account.listen(subject.as_bytes(), DIRECT_GROUP));
-        let new: Vec<_> = new.collect();
-        let mut before = std::mem::replace(&mut self.state.lock().direct, new);
-        if stream.replica().is_none() {
-            // The stream was stopped or deleted meanwhile.
-            before.append(&mut self.state.lock().direct);
-        }
-        before.iter().for_each(|sub| account.unlisten(sub));
-    }
-
     /// Applies a changed assignment: a new configuration or new peers. Blocks.
     ///
     /// # Errors
@@ -500,9 +442,6 @@ impl Replica {
             // Messages that another policy keeps are nobody's backlog.
             drop(self.begin_due_sweep());
             self.note_consumers(stream);
-        }
-        if assignment.group.desired.is_none() {
-            self.end_only_copy(stream);
         }
         if keeps_group {
             stream.track_sources();

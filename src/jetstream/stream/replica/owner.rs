@@ -144,7 +144,7 @@ impl Replicated for Replica {
 impl Replica {
     /// The stream's encoded state, if that matches the applied entries.
     pub(super) fn whole_state(&self, stream: &Stream) -> Option<Vec<u8>> {
-        // After an interrupted repair, the store is behind the applied entries.
+        // After a rewind, the store is behind the applied entries.
         let is_whole = !self.is_catching_up()
             && !stream.awaits_final_state()
             && stream.applied_seq() <= stream.state().last_seq;
@@ -256,10 +256,17 @@ impl Replica {
     /// Lets consumers deliver if the end of the store is no longer in doubt. Blocks.
     pub(super) fn release_readers(&self, stream: &Stream) {
         if self.settle_end(stream) {
-            service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-                stream.lock().readers.wake_all(posts)
-            });
+            stream.wake_readers();
         }
+    }
+}
+
+impl Stream {
+    /// Has all consumers look for messages. Blocks.
+    pub(super) fn wake_readers(&self) {
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            self.lock().readers.wake_all(posts)
+        });
     }
 }
 

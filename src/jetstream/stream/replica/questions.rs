@@ -5,6 +5,7 @@ use super::admission::AdmissionRequest;
 use super::catch_up::{POLL, leadership};
 use super::compare::DigestRequest;
 use super::missed_ids::IdsRequest;
+use super::records::RecordsRequest;
 use super::state::SOON;
 use crate::base::json;
 use crate::broker::batch::Publisher;
@@ -19,7 +20,7 @@ const INFO: &[u8] = b"info";
 const SYNC: &[u8] = b"sync";
 /// The wait for a leader's answer. It ends before an election, for which a replica with unapplied
 /// entries does not stand at first.
-const ANSWER_TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
+pub(super) const ANSWER_TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
 
 impl Replica {
     /// The subject on which all replicas get info requests.
@@ -76,6 +77,10 @@ impl Replica {
             }
             return;
         }
+        if let Ok(request) = json::from_slice_exactly::<RecordsRequest>(request) {
+            self.answer_records_request(&stream, &request).inspect(|it| node.send(&to, b"", it));
+            return;
+        }
         if let Ok(request) = json::from_slice_exactly::<DigestRequest>(request) {
             if self.leads() {
                 self.serve_digest_request(&stream, &request, &to);
@@ -109,12 +114,9 @@ impl Service for Replica {
                         .questions
                         .take(move |question| replica.answer_info_request(question, to, &request));
                 }
-                // A catch-up may last for hours, so it must not take a place in a share of threads.
                 SYNC => {
-                    stream
-                        .ctx
-                        .tasks
-                        .spawn_blocking_task(async move { replica.feed(&request, &to).await });
+                    let Some(group) = self.group() else { return };
+                    group.spawn_task(async move { replica.feed(&request, &to).await });
                 }
                 _ => {}
             }

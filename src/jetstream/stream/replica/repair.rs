@@ -1,284 +1,356 @@
-//! Repairs a replica whose files are damaged, with the leader's messages.
+//! Repairs a damaged replica with the records of the other members.
 //!
-//! Damage is detected when the store is opened, when a message is read, by the scrub after each
-//! start, or by a comparison. A damaged replica does not lead, serve reads or write snapshots, since others would
-//! mistake its holes for deleted messages. It keeps its messages until a leader starts sending
-//! replacements.
+//! A damaged message comes from any member that has a sound record of it. If the leader or a majority has
+//! answered, one that is removed elsewhere counts as removed. Any other is given up only if all members have
+//! answered, and none has it. Each replica then reports it as lost.
+//!
+//! A replica that differs from the others goes through the leader's summaries, and fetches the pages whose
+//! sums are not its own. Then it removes what the leader's final state lacks, as after a catch-up.
+//!
+//! The replica applies no entries meanwhile, and removes nothing before the fetched messages are durable.
 
-use super::{Entry, Replica};
-use crate::jetstream::context::Context;
-use crate::jetstream::group::{Group, Transition};
-use crate::jetstream::stream::{Store, Stream};
-use crate::model::{RetentionPolicy, StreamConfig};
-use crate::raft::wire::{AppendEntry, EntryKind};
-use crate::store::file::recover::{Damage, Recovered, Remedy};
-use crate::store::stream::{Filter, StoreError, StoredMessage};
-use crate::store::stream_state::EncodedStreamState;
-use std::io::ErrorKind;
-use std::path::Path;
+use super::Replica;
+use super::catch_up::{leadership, pass_log_on};
+use super::damage::{Damage, removed_by_snapshot};
+use super::records::{Page, RANGES_MAX, Wanted};
+use crate::base::Mono;
+use crate::jetstream::group::{Group, Owner, Transition};
+use crate::jetstream::stream::Stream;
+use crate::raft::wire::PeerId;
+use crate::store::file::state::Gaps;
+use crate::store::stream::StoredMessage;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Marks a stream's folder as damaged over restarts. It holds the first sequence that may be lost.
-const MARK: &str = "damaged.idx";
-/// The most messages and bytes that the scrub reads per hold of the stream's lock.
-const SCRUB_STEP: (usize, usize) = (1024, 256 << 10);
-/// The pause after such a step. A smaller step has a part of it.
-const SCRUB_PAUSE: Duration = Duration::from_millis(5);
+/// The first and the longest wait for an answer.
+const ANSWER_WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(250);
+/// Upstream's servers answer only as leaders. One that has the messages is elected within this time.
+const ELECTED_WITHIN: Duration = Duration::from_secs(60);
+/// Fetched messages are stored together until they have this many bytes, since that rewrites their block.
+const BATCH_BYTES: usize = 8 << 20;
 
-/// Marks the stream as damaged if recovery has found holes. A lost tail needs no mark:
-/// the log or a catch-up restores it. Nor do lost tombstones: the snapshot and the log name what is
-/// deleted.
-pub fn mark_holes(ctx: &Context, dir: &Path, found: &Recovered) {
-    let first_lost = |damage: &Damage| match (damage.remedy, damage.seqs) {
-        (Remedy::Rewrite | Remedy::Remove, _) | (Remedy::Cut, None) => None,
-        (_, Some((first, _))) => Some(first),
-        (_, None) => damage.intact_until.checked_add(1),
-    };
-    let (first, last_seq) =
-        (found.damage.iter().filter_map(first_lost).min(), found.totals.last_seq);
-    if let Some(first) = first.filter(|first| ctx.is_clustered() && *first <= last_seq) {
-        mark(ctx, dir, first);
-    }
+/// Why an attempt has not ended the repair.
+type Obstacle = &'static str;
+const UNREADABLE: Obstacle = "the files cannot be read";
+const UNWRITABLE: Obstacle = "the messages cannot be stored";
+const NO_LEADER: Obstacle = "no leader answers";
+
+/// A repair in progress.
+struct Repair<'a> {
+    replica: &'a Arc<Replica>,
+    stream: &'a Arc<Stream>,
+    group: &'a Arc<Group>,
+    wait: Duration,
+    /// When another member was last seen to lead, or the repair began.
+    led_at: Mono,
+    /// The messages that were stored, and their bytes.
+    stored: (u64, usize),
+    /// Whether messages were stored or removed, or counts corrected.
+    has_changed: bool,
+    /// Whether the store's counts of bytes and subjects may be wrong.
+    is_miscounted: bool,
 }
 
-fn mark(ctx: &Context, dir: &Path, first: u64) {
-    let (path, first) = (dir.join(MARK), marked(ctx, dir).map_or(first, |old| old.min(first)));
-    if let Err(e) = ctx.hub.env.fs().replace(&path, first.to_string().as_bytes(), 0o600) {
-        ctx.hub.log.error(format_args!("{}: {e}", path.display()));
-    }
+/// What a member has said of some sequences.
+#[derive(Default)]
+struct Answers {
+    /// It has answered for all of them.
+    are_complete: bool,
+    /// It may have messages that this replica has removed, so none were taken.
+    is_behind: bool,
+    removed: Gaps,
+    /// See [`Page::lost`].
+    lost: Gaps,
+    /// See [`Page::leads`].
+    leads: bool,
 }
 
-fn marked(ctx: &Context, dir: &Path) -> Option<u64> {
-    let text = ctx.hub.env.fs().read(&dir.join(MARK)).ok()?;
-    Some(crate::base::text::parse_u64(&text).unwrap_or(0))
-}
-
-/// The sequences of the messages in a log that was just opened.
-fn logged_seqs(group: &Group) -> Vec<u64> {
-    let entries = group.entries();
-    let items = entries.iter().flat_map(AppendEntry::entries);
-    let seqs = items.filter(|item| item.kind == EntryKind::Normal).filter_map(|item| {
-        let Entry::Message(body) = Entry::decode(item.data)? else { return None };
-        body.message(&mut Vec::new()).filter(|it| !it.subject.is_empty())?.last_seq.checked_add(1)
-    });
-    seqs.collect()
-}
-
-/// Whether others than the oldest messages may have been deleted since the snapshot. Upstream and
-/// earlier releases compact those without a trace, and if all replicas took that for damage, none
-/// could lead.
-fn may_have_deleted(config: &StreamConfig, group: &Group) -> bool {
-    let deletes =
-        |data: &[u8]| matches!(Entry::decode(data), Some(Entry::Purge(_) | Entry::Delete(_)));
-    let entries = group.entries();
-    let mut items = entries.iter().flat_map(AppendEntry::entries);
-    config.retention != RetentionPolicy::Limits
-        || config.max_msgs_per_subject > 0
-        || config.allow_msg_ttl
-        || config.allow_rollup_hdrs
-        || items.any(|item| item.kind == EntryKind::Normal && deletes(item.data))
-}
-
-/// Whether a message is in the snapshot, and no limit has evicted it since.
-fn is_expected(stream: &Stream, snapshot: &EncodedStreamState, seq: u64) -> bool {
-    let config = stream.config();
-    let evicts = config.max_age.0 > 0 || config.max_msgs > 0 || config.max_bytes > 0;
-    (!evicts || seq > stream.state().first_seq)
-        && (snapshot.first_seq..=snapshot.last_seq).contains(&seq)
-        && !snapshot.deleted.iter().any(|block| block.contains(seq))
-}
-
-fn is_damage(error: &StoreError) -> bool {
-    match error {
-        StoreError::Io(e) => matches!(
-            e.kind(),
-            ErrorKind::UnexpectedEof | ErrorKind::InvalidData | ErrorKind::NotFound
-        ),
-        other => matches!(other, StoreError::BadMessage(_)),
-    }
-}
-
-impl Stream {
-    /// Whether this replica waits for its repair.
-    pub fn is_damaged(&self) -> bool {
-        self.replica.load().as_ref().is_some_and(|replica| replica.is_damaged())
-    }
-
-    /// Whether a failed read is no proof that the message is gone. Starts a repair if that helps.
-    pub fn may_hide_message(self: &Arc<Self>, error: &StoreError) -> bool {
-        self.repair_after(error)
-            || matches!(error, StoreError::Closed | StoreError::Io(_)) && !is_damage(error)
-    }
-
-    /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether
-    /// the message will be readable again. May be called under the stream's lock.
-    pub fn repair_after(self: &Arc<Self>, error: &StoreError) -> bool {
-        let helps = |replica: Arc<Replica>| {
-            is_damage(error) && replica.has_peers() && replica.lost_for_good(error).is_none()
-        };
-        self.replica().is_some_and(helps) && self.begin_repair()
-            // Until the stream is opened again, its files may lack messages that the log has.
-            || self.write_error().is_some()
-    }
-
-    /// Marks this replica as damaged. Returns whether it has a group to repair it.
-    pub(super) fn begin_repair(self: &Arc<Self>) -> bool {
-        let (Some(replica), Some(group)) = (self.replica(), self.group()) else { return false };
-        let (before, after) = replica.lifecycle.apply(Transition::FindDamage);
-        if before != after {
-            let (ctx, dir) = (self.ctx.clone(), self.dir());
-            self.ctx.tasks.spawn_blocking(move || {
-                dir.inspect(|dir| mark(&ctx, dir, 0));
-                group.step_down(None);
-                group.repeat_leader();
-            });
-        }
-        true
-    }
-
-    /// Removes the mark. Blocks.
-    pub(super) fn clear_damage_mark(&self) {
-        let (Some(dir), fs) = (self.dir(), self.ctx.hub.env.fs()) else { return };
-        // If a power cut brought back the marks of all replicas, none could repair the others.
-        if fs.remove_file(&dir.join(MARK)).is_ok()
-            && let Err(e) = fs.sync_dir(&dir)
-        {
-            self.ctx.hub.log.error(format_args!("{}: {e}", dir.display()));
-        }
-    }
-
-    /// Reads all messages once, slowly and in turns with other streams. A store with a sound index opens without reading any, and a
-    /// follower might never read them before the other replicas are gone.
-    pub(super) fn scrub(self: &Arc<Self>) {
-        let (ctx, weak, last) = (self.ctx.clone(), Arc::downgrade(self), self.state().last_seq);
-        self.ctx.tasks.spawn_abortable(async move {
-            let mut next = Some(1);
-            while let Some(seq) = next.filter(|seq| *seq <= last) {
-                let _turn = ctx.scrubbing.lock().await;
-                let Some(stream) = weak.upgrade() else { return };
-                let step = ctx.tasks.blocking(move || stream.scrub_from(seq)).await;
-                let (after, share) = step.unwrap_or_default();
-                ctx.hub.env.clock().sleep(SCRUB_PAUSE.mul_f64(share)).await;
-                next = after;
-            }
-        });
-    }
-
-    /// One step of the scrub. Returns where the next one begins, and its size in whole steps.
-    fn scrub_from(self: &Arc<Self>, mut next: u64) -> (Option<u64>, f64) {
-        let (mut state, mut message) = (self.lock(), StoredMessage::default());
-        let (mut messages, mut bytes, mut size) = (0.0, 0.0, 0.0);
-        while size < 1.0 {
-            if let Err(error) = state.store.get_mut().load_next(Filter::All, next, &mut message) {
-                self.repair_after(&error);
-                return (None, size);
-            }
-            next = message.seq + 1;
-            messages += 1.0 / SCRUB_STEP.0 as f64;
-            bytes +=
-                (message.headers().len() + message.payload().len()) as f64 / SCRUB_STEP.1 as f64;
-            size = f64::max(messages, bytes);
-        }
-        (Some(next), size)
+impl Answers {
+    fn add_absent(&mut self, removed: &Gaps, lost: &Gaps) {
+        (self.removed, self.lost) = (self.removed.union(removed), self.lost.union(lost));
     }
 }
 
 impl Replica {
-    pub(super) fn is_damaged(&self) -> bool {
-        self.lifecycle.is_damaged()
-    }
-
-    pub(super) fn has_peers(&self) -> bool {
-        self.assignment.load().group.peers.len() > 1
-    }
-
-    /// Checks for holes in the store, before the log is replayed. Blocks.
-    pub(super) fn check_holes(&self, stream: &Arc<Stream>) {
-        self.check_damage_mark(stream);
-        self.check_unexplained(stream);
-    }
-
-    /// The group, if its logs can supply the store's last messages again. After a power cut every
-    /// replica may have holes in what was not synced, also a group's only member.
-    fn group_for_replay(&self, stream: &Stream) -> Option<Arc<Group>> {
-        self.group().filter(|group| {
-            self.has_peers() || logged_seqs(group).pop() >= Some(stream.state().last_seq)
-        })
-    }
-
-    /// Has the log repeat the messages that may be lost between two blocks. If they were deleted, it
-    /// deletes them again. Only the leader has those of the snapshot.
-    fn check_unexplained(&self, stream: &Arc<Stream>) -> Option<()> {
-        let gaps = match &mut stream.lock().store {
-            Store::File(store) => store.take_unexplained(),
-            Store::Memory(_) => Vec::new(),
+    /// Repairs all damage. Returns false if the stream leaves its group before. Blocks.
+    pub(super) async fn repair(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>) -> bool {
+        let (clock, name) = (self.ctx.hub.env.clock(), self.label());
+        let log = &self.ctx.hub.log;
+        let found = self.state.lock().damage.to_string();
+        log.warn(format_args!("Stream '{name}' {found}, and is repaired from its other replicas"));
+        self.update_direct_subscriptions();
+        group.step_down(None);
+        let mut repair = Repair {
+            replica: self,
+            stream,
+            group,
+            wait: ANSWER_WAIT.0,
+            led_at: clock.now(),
+            stored: (0, 0),
+            has_changed: false,
+            is_miscounted: false,
         };
-        if gaps.is_empty() || self.is_damaged() {
-            return None;
-        }
-        let group = self.group_for_replay(stream)?;
-        let covered = match group.saved_snapshot() {
-            Some(snapshot) => {
-                let state = EncodedStreamState::decode(&snapshot.data).ok()?;
-                let lost = gaps
-                    .iter()
-                    .map(|gap| *gap.start())
-                    .find(|seq| is_expected(stream, &state, *seq));
-                if let Some(first) = lost
-                    && self.has_peers()
-                    && !may_have_deleted(&stream.config(), &group)
-                {
-                    mark(&stream.ctx, &stream.dir()?, first);
-                    self.lifecycle.apply(Transition::FindDamage);
-                    return None;
-                }
-                state.last_seq
+        let (differed, mut told) = (self.state.lock().damage.differs, "");
+        while self.is_damaged() {
+            if !self.lifecycle.has(group) || self.ctx.tasks.is_cancelled() {
+                return false;
             }
-            None => logged_seqs(&group).first()? - 1,
+            let Err(obstacle) = repair.attempt().await else { continue };
+            if repair.wait == ANSWER_WAIT.1 && std::mem::replace(&mut told, obstacle) != obstacle {
+                log.warn(format_args!("The repair of stream '{name}' waits: {obstacle}"));
+            }
+            let status = group.status();
+            if status.is_leader && status.commit >= status.last.1 {
+                pass_log_on(group).await;
+            }
+            repair.wait = ANSWER_WAIT.1.min(repair.wait * 2);
+            clock.sleep(PAUSE).await;
+        }
+        let (messages, bytes) = repair.stored;
+        log.info(format_args!(
+            "Stream '{name}' is repaired with {messages} messages of {bytes} bytes"
+        ));
+        // If the leader's own counts are wrong, the next comparison would lead to the same.
+        if differed && !repair.has_changed {
+            self.compare_later()
+        } else {
+            self.compare_again()
+        }
+        stream.wake_readers();
+        self.update_direct_subscriptions();
+        true
+    }
+}
+
+impl Repair<'_> {
+    /// Repairs the damage that is known, and ends the repair unless more was found.
+    async fn attempt(&mut self) -> Result<(), Obstacle> {
+        let (replica, stream) = (self.replica, self.stream);
+        if !replica.ctx.hub.env.space().admits(0) {
+            return Err("the disk is full");
+        }
+        let (damaged, mut silent, mut outcome) = (self.locate()?, Vec::new(), Ok(()));
+        for ranges in damaged.ranges().chunks(RANGES_MAX) {
+            outcome =
+                outcome.and(self.replace(ranges.iter().copied().collect(), &mut silent).await);
+        }
+        outcome?;
+        if replica.state.lock().damage.differs {
+            self.follow_leader().await?;
+            replica.state.lock().damage.differs = false;
+        } else if !stream.enforce_after_mending() {
+            return Err(UNWRITABLE);
+        }
+        if !replica.state.lock().damage.is_empty() {
+            return Ok(());
+        }
+        if std::mem::take(&mut self.is_miscounted) {
+            let sums = || (stream.state().bytes, stream.lock().store.get().content_sum());
+            let before = sums();
+            stream.recount().then_some(()).ok_or(UNREADABLE)?;
+            self.has_changed |= sums() != before;
+        }
+        // Damaged records take the ids of removed messages with them, which no sequence tells.
+        replica.fetch_ids(stream, self.group, 0).await;
+        replica.save().inspect_err(|e| stream.write_failed(e)).or(Err(UNWRITABLE))?;
+        stream.clear_damage_mark();
+        replica.lifecycle.apply_for(self.group, Transition::EndRepair);
+        // A reader that has found more since the last look has left it to this repair.
+        if !replica.state.lock().damage.is_empty() {
+            replica.lifecycle.apply(Transition::FindDamage);
+        }
+        Ok(())
+    }
+
+    /// Narrows the damage down to the sequences without a sound record, and returns these.
+    fn locate(&mut self) -> Result<Gaps, Obstacle> {
+        let (replica, stream) = (self.replica, self.stream);
+        let all = Gaps::of(1, stream.state().last_seq);
+        if std::mem::take(&mut replica.state.lock().damage.is_unlocated) {
+            let found = stream.read_in_steps(&all, &mut |_| ());
+            let is_unlocated = found.is_err();
+            let found = Damage { is_unlocated, ..Damage::of(found.unwrap_or_default()) };
+            replica.state.lock().damage.add(&found);
+            (!is_unlocated).then_some(()).ok_or(UNREADABLE)?;
+        }
+        let (marked, mut sound) = (replica.state.lock().damage.seqs.clone(), Gaps::default());
+        stream.read_in_steps(&marked, &mut |it| sound.push(it.seq, it.seq)).or(Err(UNREADABLE))?;
+        let damaged = marked.within(&all).without(&sound);
+        self.settle(&marked.without(&damaged));
+        Ok(damaged)
+    }
+
+    fn settle(&self, seqs: &Gaps) {
+        let damage = &mut self.replica.state.lock().damage;
+        damage.seqs = damage.seqs.without(seqs);
+    }
+
+    /// The other members, the leader first.
+    fn members(&self) -> Vec<PeerId> {
+        let (mut members, own) = (Vec::new(), self.replica.ctx.peer_id());
+        let assigned = self.replica.assignment().group.ids();
+        for id in self.group.leader().into_iter().chain(assigned).chain(self.group.peers()) {
+            members.extend((id != own && !members.contains(&id)).then_some(id));
+        }
+        members
+    }
+
+    /// Fetches damaged messages from any members but the `silent` ones, and removes those that are gone.
+    async fn replace(&mut self, seqs: Gaps, silent: &mut Vec<PeerId>) -> Result<(), Obstacle> {
+        let replica = self.replica;
+        let open = || seqs.within(&replica.state.lock().damage.seqs);
+        let (peers, now) =
+            (replica.node().ok_or(NO_LEADER)?.peers(), replica.ctx.hub.env.clock().now());
+        let leader = self.group.leader().filter(|leader| *leader != replica.ctx.peer_id());
+        self.led_at = if leader.is_some() { now } else { self.led_at };
+        let (members, mut behind, mut all) = (self.members(), Vec::new(), Answers::default());
+        let mut answered = 0;
+        for &member in &members {
+            let peer = peers.get(member).filter(|_| Some(member) != leader);
+            if peer.as_ref().is_some_and(|peer| peer.offline) || silent.contains(&member) {
+                continue;
+            } else if peer.is_some_and(|peer| !peer.stamps_messages) {
+                answered += usize::from(now.since(self.led_at) >= ELECTED_WITHIN);
+                continue;
+            }
+            let answers = self.fetch(member, open(), false).await?;
+            behind.extend(answers.is_behind.then_some(member));
+            silent.extend((!answers.are_complete && !answers.is_behind).then_some(member));
+            answered += usize::from(answers.are_complete);
+            all.add_absent(&answers.removed, &answers.lost);
+            all.leads |= answers.leads && answers.are_complete;
+        }
+        for member in behind {
+            let answers = self.fetch(member, open().without(&all.removed), true).await?;
+            answered += usize::from(answers.are_complete);
+            all.add_absent(&answers.removed, &answers.lost);
+        }
+        let gone = match answered {
+            _ if answered == members.len() => open(),
+            // This replica is a part of the majority.
+            _ if all.leads || 2 * answered >= members.len() => open().within(&all.removed),
+            _ => Gaps::default(),
         };
-        let sound = covered.max(gaps.iter().find(|gap| *gap.end() > covered)?.start() - 1);
-        if sound < stream.state().last_seq && stream.rewind(sound) {
-            self.warn(&format!(
-                "messages may be missing after sequence {sound}, the log repeats them"
+        if answered < members.len() && !gone.is_empty() {
+            // A silent member must be able to prove the others wrong.
+            replica.doubt_messages();
+        }
+        let mut unexplained = gone.without(&all.removed);
+        if !unexplained.is_empty() {
+            // A damaged block does not tell which of its messages were removed before.
+            unexplained = unexplained.without(&removed_by_snapshot(self.group));
+        }
+        let lost = Damage::of(unexplained.union(&gone.within(&all.lost)));
+        if !lost.is_empty() {
+            let name = replica.label();
+            replica.ctx.hub.log.warn(format_args!(
+                "Stream '{name}' {lost}, and goes on without these since no replica has a sound record"
             ));
         }
-        Some(())
+        self.stream.note_lost_messages(&lost.seqs).then_some(()).ok_or(UNWRITABLE)?;
+        self.is_miscounted |= self.remove(&gone)?;
+        self.settle(&gone);
+        // Storing one message may show that another one is damaged after all.
+        open().is_empty().then_some(()).ok_or("a member that may have the messages does not answer")
     }
 
-    fn check_damage_mark(&self, stream: &Arc<Stream>) {
-        let Some(mut first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else {
-            return;
-        };
-        let covered = self.group_for_replay(stream).map_or(u64::MAX, |group| {
-            match group.saved_snapshot().map(|snapshot| EncodedStreamState::decode(&snapshot.data))
-            {
-                Some(Ok(state)) => {
-                    // Recovery counts the sequences before a hole that had no message as lost, too.
-                    if first > state.last_message() {
-                        first = first.max(state.last_seq.saturating_add(1));
-                    }
-                    state.last_seq
-                }
-                None if group.status().commit > 0 && self.assignment().group.desired.is_none() => 0,
-                _ => logged_seqs(&group).first().map_or(u64::MAX, |seq| seq - 1),
+    /// Stores the messages that a member has among `seqs`. One that is behind needs `takes_any`.
+    async fn fetch(
+        &mut self,
+        member: PeerId,
+        mut seqs: Gaps,
+        takes_any: bool,
+    ) -> Result<Answers, Obstacle> {
+        let (mut answers, mut batch) = (Answers::default(), Vec::new());
+        let (last_seq, mut bytes) = (self.stream.state().last_seq, 0);
+        while !seqs.is_empty()
+            && let asked =
+                self.replica.ask_page(self.group, (member, self.wait), Wanted::Messages, &seqs)
+            && let Some(page) = asked.await
+        {
+            // A store may be ahead of its log. The leader has all that is committed, though.
+            answers.is_behind =
+                !takes_any && (page.lags || page.last_seq < last_seq && !page.leads);
+            if answers.is_behind {
+                break;
             }
-        });
-        if first > covered && stream.rewind(first - 1) || !self.has_peers() {
-            stream.clear_damage_mark();
-            self.lifecycle.apply(Transition::DismissDamage);
-        } else {
-            self.lifecycle.apply(Transition::FindDamage);
+            seqs = seqs.without(&page.seqs);
+            answers.add_absent(&page.removed, &page.lost);
+            answers.leads = page.leads;
+            bytes += page.messages.iter().map(StoredMessage::len).sum::<usize>();
+            batch.extend(page.messages);
+            if bytes >= BATCH_BYTES || batch.len() * size_of::<StoredMessage>() >= BATCH_BYTES {
+                self.store(std::mem::take(&mut batch))?;
+                bytes = 0;
+            }
         }
+        self.store(batch)?;
+        Ok(Answers { are_complete: seqs.is_empty(), ..answers })
     }
 
-    /// Replaces all messages with the leader's. Returns whether it succeeded. Blocks.
-    pub(super) async fn repair(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>) -> bool {
-        self.warn(
-            "the files are damaged, and all messages are fetched from the leader. If no replica is \
-             sound, docs/recovery.md says how to go on with what is left",
-        );
-        self.state.lock().opened.note_undated_after(0);
-        self.catch_up(stream, group, (0, stream.applied_seq()), group.status().applied).await
+    /// Stores those of the messages that the store does not have in the same form.
+    fn store(&mut self, mut messages: Vec<StoredMessage>) -> Result<(), Obstacle> {
+        let (seqs, mut own) =
+            (Gaps::from_iter(messages.iter().map(|it| (it.seq, it.seq))), Vec::new());
+        let note = &mut |it: &StoredMessage| own.push((it.seq, it.fingerprint()));
+        self.stream.read_in_steps(&seqs, note).or(Err(UNREADABLE))?;
+        messages.retain(|it| own.binary_search(&(it.seq, it.fingerprint())).is_err());
+        if !messages.is_empty() {
+            let mended = self.stream.mend(&messages).ok_or(UNWRITABLE)?;
+            self.stored.0 += messages.len() as u64;
+            self.stored.1 += messages.iter().map(StoredMessage::len).sum::<usize>();
+            self.has_changed = true;
+            self.is_miscounted |= mended.is_miscounted;
+            // The new file has no trace of the other damaged records.
+            self.stream.mark_damage(&mended.damaged);
+            self.replica.state.lock().damage.add(&Damage::of(mended.damaged));
+        }
+        self.settle(&seqs);
+        Ok(())
+    }
+
+    /// Removes messages. Returns whether there were any.
+    fn remove(&mut self, seqs: &Gaps) -> Result<bool, Obstacle> {
+        let before = self.stream.state().messages;
+        (seqs.is_empty() || self.stream.remove_all(seqs)).then_some(()).ok_or(UNWRITABLE)?;
+        let has_removed = self.stream.state().messages != before;
+        self.has_changed |= has_removed;
+        Ok(has_removed)
+    }
+
+    /// Makes the store equal to the leader's.
+    async fn follow_leader(&mut self) -> Result<(), Obstacle> {
+        let (replica, stream, asked) = (self.replica, self.stream, leadership(self.group));
+        let leader = asked.0.filter(|leader| *leader != replica.ctx.peer_id()).ok_or(NO_LEADER)?;
+        let (mut left, mut differing, mut removed) =
+            (Gaps::of(1, stream.state().last_seq), vec![], vec![]);
+        replica.doubt_messages();
+        while !left.is_empty() {
+            let page =
+                replica.ask_page(self.group, (leader, self.wait), Wanted::Summary, &left).await;
+            let is_whole = |it: &Page| it.held.union(&it.removed) == it.seqs;
+            let page = page.filter(|it| it.leads && !it.lags && is_whole(it)).ok_or(NO_LEADER)?;
+            let mut sum = 0_u64;
+            let add = &mut |it: &StoredMessage| sum = sum.wrapping_add(it.fingerprint());
+            stream.read_in_steps(&page.held, add).or(Err(UNREADABLE))?;
+            differing.extend(page.held.ranges().iter().filter(|_| sum != page.sum));
+            removed.extend(page.removed.ranges());
+            left = left.without(&page.seqs);
+        }
+        let answers = self.fetch(leader, differing.into_iter().collect(), true).await?;
+        let end = replica.ask_final_state(self.group, (leader, self.wait)).await;
+        let end = end
+            .filter(|_| answers.are_complete && leadership(self.group) == asked)
+            .ok_or(NO_LEADER)?;
+        let has_final_state = stream.take_final_state(&end);
+        self.remove(&Gaps::from_iter(removed).union(&answers.removed))?;
+        if has_final_state {
+            stream.remove_by_final_state();
+        }
+        // With the same messages, the counts must have differed.
+        self.is_miscounted |= !self.has_changed;
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! What a stream's replica remembers beside its store and its log, and its timers.
 
-use super::{Replica, admission, compare, feed, known_consumers, only_copy, reopened};
+use super::{Replica, admission, compare, damage, feed, known_consumers, reopened};
 use crate::base::Mono;
 use crate::base::disk::DiskUse;
 use crate::broker::{Endpoint, Posts, Subscription};
@@ -29,9 +29,12 @@ pub(super) struct State {
     pub admissions: admission::Admissions,
     /// The catch-ups that it serves, by peer.
     pub feeds: HashMap<String, feed::Feed>,
-    pub only_copy: only_copy::OnlyCopy,
+    pub damage: damage::Damage,
+    pub is_scrubbing: bool,
     /// The subscriptions for direct gets, in the stream's account.
     pub direct: Vec<Arc<Subscription>>,
+    /// It has not become current for a direct get since those were last checked.
+    pub has_refused_gets: bool,
 }
 
 /// Work that a replica does after a delay, on a blocking thread.
@@ -45,10 +48,21 @@ pub(super) enum Timer {
     DirectGets,
     /// See `compare.rs`.
     Comparison,
+    /// Repeat a comparison that has left a question open.
+    NextComparison,
+    /// See `scrub.rs`.
+    Scrub,
 }
 
 impl Timer {
-    const ALL: [Self; 4] = [Self::Retention, Self::Acks, Self::DirectGets, Self::Comparison];
+    const ALL: [Self; 6] = [
+        Self::Retention,
+        Self::Acks,
+        Self::DirectGets,
+        Self::Comparison,
+        Self::NextComparison,
+        Self::Scrub,
+    ];
 }
 
 impl Replica {
@@ -91,6 +105,9 @@ impl Replica {
             Timer::Acks => self.remove_acknowledged(stream),
             Timer::DirectGets => self.update_direct_subscriptions(),
             Timer::Comparison => self.begin_comparison(stream),
+            Timer::NextComparison => self.compare_again(),
+            Timer::Scrub if self.has_peers() => self.scrub(stream),
+            Timer::Scrub => {}
         }
     }
 }

@@ -35,6 +35,11 @@ impl Layout<'_> {
             Log::read(self.env, dir, &options, self.env.clock().wall_ns())?;
         // The folder may be read again after a crash, when repairs have hidden the damage.
         if saved.doubtful && !findings.is_empty() {
+            // Doubt alone ends no history: an export keeps that of a power cut, too.
+            if has(Note::History.file()) {
+                let path = dir.join(Note::History.file());
+                self.env.fs().replace(&path, b"", 0o600).map_err(FileError::io(&path))?;
+            }
             log.mark()?;
         }
         let info = match &log.entries {

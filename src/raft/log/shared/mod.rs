@@ -71,6 +71,12 @@ impl SharedLog {
     ) -> Result<Opened<Self>, LogError> {
         let mut opened = Self::read(wal, name, storage)?;
         let log = &mut opened.log;
+        // A power cut takes no entry that a folder depends on, but damage may.
+        if opened.findings.iter().any(|finding| !matches!(finding, Finding::Unsynced))
+            && wal.value(log.id, Note::History as u8)? != Stored::Missing
+        {
+            wal.put(log.id, Note::History as u8, &[])?;
+        }
         if opened.saved.doubtful {
             log.save_state()?;
             wal.forget_loss(log.id)?;

@@ -20,6 +20,7 @@ use crate::raft::log::snapshots::{self, gone};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::FileError;
 use crate::store::file::layout::{GROUPS, IDENTITY, SET_ASIDE, SHARED_LOG};
+use crate::store::file::manifest::is_manifest_name;
 use crate::store::file::replace::is_there;
 use crate::store::redo::{RedoLog, is_folder_name};
 use crate::store::wal::{self, SEGMENT_LEN, Wal};
@@ -45,7 +46,7 @@ const FOLDER_BYTES: u64 = 48 << 10;
 pub enum Note {
     /// Which stream or consumer the log belongs to.
     Identity = 3,
-    /// Which history the meta log continues.
+    /// Which history the meta log continues. Damage to the log empties it.
     History = 4,
 }
 
@@ -147,6 +148,10 @@ impl Layout<'_> {
         match (self.is_folder(GROUPS)?, self.is_folder(SHARED_LOG)?) {
             (Some(true) | None, None) => Ok(had_log.then_some(0)),
             (Some(true), Some(_)) => self.drop_leftover().map(|()| None),
+            // Upstream's server would take an export without groups for the deletion of all streams.
+            (Some(false), _) if !Wal::exists(self.env, &self.dir.join(SHARED_LOG))? => {
+                Err(LogError::NoSharedLog(self.dir.join(SHARED_LOG)))
+            }
             _ => self.export(&self.open_wal(true, (self.keys)(SHARED_LOG))?).map(Some),
         }
     }
@@ -172,8 +177,9 @@ impl Layout<'_> {
 
     /// Drops writes to files that do not count, and keeps a copy: the store may only have lost its scratch folder.
     fn set_writes_aside(&self, wal: &Arc<Wal>) -> Result<(), FileError> {
-        if !wal.names().iter().any(|name| is_folder_name(name)) {
-            return Ok(());
+        let forget = || RedoLog::new(self.env, wal, self.store).forget(self.store);
+        if !wal.names().iter().any(|name| is_folder_name(name) && !is_manifest_name(name)) {
+            return forget();
         }
         let (fs, kept) = (self.env.fs(), self.place_aside(SHARED_LOG)?);
         copy_tree(fs, &self.dir.join(SHARED_LOG), fs, &kept)
@@ -184,7 +190,7 @@ impl Layout<'_> {
              upstream's server has run since. If this store is a copy, copy it again, with {STORE_SCRATCH}",
             kept.display()
         ));
-        RedoLog::new(self.env, wal, self.store).forget(self.store)
+        forget()
     }
 
     /// Removes a shared log beside the groups' folders, after the writes to files that it may have.
@@ -238,8 +244,12 @@ impl Layout<'_> {
         keys: Option<Arc<KeyRing>>,
     ) -> Result<Arc<Wal>, LogError> {
         let (fs, dir) = (self.env.fs(), self.dir.join(SHARED_LOG));
-        if self.is_folder(GROUPS)? == Some(false) && !Wal::exists(self.env, &dir)? {
-            return Err(LogError::NoSharedLog(dir));
+        if self.has_current_writes()? && !Wal::exists(self.env, &dir)? {
+            (self.warn)(format_args!(
+                "The shared log in {} is missing. Replicas are fetched from the other servers. After a power cut, \
+                 streams and consumers with one replica may lack their last changes",
+                dir.display()
+            ));
         }
         // This also makes a switch durable that the last process did not sync.
         let parents: Vec<_> = self.dir.ancestors().take(2).map(Path::to_owned).collect();

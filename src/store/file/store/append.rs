@@ -2,7 +2,9 @@
 //! and synced.
 
 use super::super::build::DELETED_MAX;
+use super::super::manifest::Ticket;
 use super::super::record::{EMPTY_LEN, RECORD_LEN_MAX, SEQ_MAX, message_len};
+use super::super::{layout, replace};
 use super::message_block::{MessageBlock, Stamp};
 use super::remove::Gone;
 use super::{FileStore, Folder};
@@ -16,9 +18,12 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The store flushes on its own once this many bytes are buffered. The last message may exceed it.
 const PENDING_MAX: u64 = 512 * 1024;
+/// The least time between two syncs that write `lengths.db`.
+const LENGTHS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The files that must be synced to make all stored messages durable. Syncing them does not need
 /// the store.
@@ -30,6 +35,10 @@ pub struct SyncBatch {
     durable: Arc<AtomicU64>,
     /// The records in the shared log, with the number of the last one that the sync makes needless.
     records: Option<(Redo, u64)>,
+    /// What the manifest lists after the sync.
+    listing: Option<Ticket>,
+    /// The path and content of `lengths.db`, which takes over from a log that has the same records.
+    lengths: Option<(Env, PathBuf, Vec<u8>)>,
 }
 
 /// What a [`SyncBatch`] has taken over from its store.
@@ -49,13 +58,18 @@ impl SyncBatch {
         let synced = files.iter().try_for_each(|file| file.sync_data()).and_then(|()| {
             dir.iter().try_for_each(|(env, dir)| self.folder.run(|| env.fs().sync_dir(dir)))
         });
+        let listed = self.listing.filter(|_| synced.is_ok()).map_or(Ok(()), Ticket::commit);
+        if let Some((env, path, content)) = self.lengths.filter(|_| !self.folder.is_left()) {
+            // The messages are durable without the file, for which a full disk may have no room.
+            _ = self.folder.run(|| replace::whole(env.fs(), &path, &content, false));
+        }
         match &self.records {
             // The files are durable even if the log has failed.
             Some((redo, last)) if synced.is_ok() => _ = redo.trim(*last),
             Some((redo, _)) => redo.keep(),
             None => {}
         }
-        synced?;
+        synced.and(listed)?;
         self.durable.fetch_max(self.last_seq, Ordering::Relaxed);
         Ok(self.last_seq)
     }
@@ -88,8 +102,9 @@ impl FileStore {
         if self.blocks.back().is_some_and(|block| block.pending() >= PENDING_MAX) {
             self.flush_last()?;
         }
+        let sums = self.config.num_replicas > 1;
         let block = self.room(len as u64)?;
-        let len = block.append_message(new, seq, time_ns)?;
+        let len = block.append_message(new, (seq, time_ns), sums)?;
         block.ttls += u64::from(new.ttl_s > 0);
         let index = block.index;
         let subject = self.subjects.add(new.subject, index, seq);
@@ -183,16 +198,25 @@ impl FileStore {
     /// Appends a tombstone for a message to the last block.
     pub(super) fn add_tombstone(&mut self, stamp: Stamp) -> Result<(), StoreError> {
         self.dirty = true;
-        self.room(EMPTY_LEN as u64)?.append_tombstone(stamp)
+        self.room(EMPTY_LEN as u64)?.append_tombstone(stamp)?;
+        // The manifest's first sequence covers the oldest message. A replica learns of the others from its group.
+        if stamp.0 > self.totals.first_seq
+            && self.config.num_replicas <= 1
+            && self.disk.manifest.is_some()
+        {
+            self.tombstoned.insert(stamp.0);
+        }
+        Ok(())
     }
 
     /// The last block, or a new one if the last has no room for `len` bytes.
     fn room(&mut self, len: u64) -> Result<&mut MessageBlock, StoreError> {
         let (max, last_seq) = (self.block_len_max, self.totals.last_seq);
+        let may_grow = self.avoids_waits && self.waits_for_room(len);
         let fits = self.blocks.back().is_some_and(|block| {
             let lost = last_seq.saturating_sub(block.last.0);
             let has_room = block.len() == 0 || block.len().saturating_add(len) <= max;
-            block.is_open() && has_room && lost <= DELETED_MAX
+            block.is_open() && (has_room || may_grow) && lost <= DELETED_MAX
         });
         if !fits {
             self.new_block()?;
@@ -204,13 +228,17 @@ impl FileStore {
         Ok(block)
     }
 
-    /// Whether storing a message of this size may wait for the disk in spite of [`FileStore::write_behind`]: a new
-    /// block needs its key to be durable, and the full one may have to be compressed.
+    /// Whether a new block waits for the disk in spite of [`FileStore::write_behind`]: it needs its key to be
+    /// durable, or the one before has to be compressed.
+    pub(super) fn new_block_waits(&self) -> bool {
+        self.disk.keys.is_some() || self.config.compression == StoreCompression::S2
+    }
+
+    /// Whether storing a message of this size may wait for a new block.
     pub(super) fn waits_for_room(&self, len: u64) -> bool {
         let is_full =
             |block: &MessageBlock| !block.is_open() || block.len() + len > self.block_len_max;
-        (self.disk.keys.is_some() || self.config.compression == StoreCompression::S2)
-            && self.blocks.back().is_none_or(is_full)
+        self.new_block_waits() && self.blocks.back().is_none_or(is_full)
     }
 
     /// Begins a new last block.
@@ -315,11 +343,29 @@ impl FileStore {
         if std::mem::take(&mut self.dir_unsynced) {
             unsynced.dir = Some((self.disk.env.clone(), self.disk.dir.clone()));
         }
+        let lengths = self.due_lengths();
         let unsynced = Arc::new(unsynced);
         (self.syncing, self.disk.unsynced_bytes) = (Arc::downgrade(&unsynced), 0);
         let (last_seq, durable) = (self.totals.last_seq, self.durable.clone());
         let records = self.redo().map(|redo| (redo.clone(), redo.begin_checkpoint()));
-        Ok(SyncBatch { unsynced, folder: self.folder.clone(), last_seq, durable, records })
+        let (folder, listing) = (self.folder.clone(), self.stage_manifest());
+        Ok(SyncBatch { unsynced, folder, last_seq, durable, records, listing, lengths })
+    }
+
+    /// `lengths.db`, if a log is about to drop records that it does not cover. A busy store syncs too often to write it each time.
+    fn due_lengths(&mut self) -> Option<(Env, PathBuf, Vec<u8>)> {
+        let has_log = self.disk.logged.is_some() || self.config.num_replicas > 1;
+        let (now, (written_at, covered)) = (self.disk.env.clock().now(), self.disk.saved_lengths);
+        let is_recent = written_at.is_some_and(|at| now.since(at) < LENGTHS_INTERVAL);
+        if !has_log
+            || self.disk.unsynced_bytes == 0 && written_at.is_none()
+            || covered == self.totals.last_seq
+            || is_recent
+        {
+            return None;
+        }
+        self.disk.saved_lengths = (Some(now), self.totals.last_seq);
+        Some((self.disk.env.clone(), self.dir.join(layout::LENGTHS), self.encoded_lengths()?))
     }
 
     /// The bytes that were written since the last sync began.

@@ -1,4 +1,5 @@
-//! Cuts the power at every single disk operation. Synced messages must still exist afterwards.
+//! Cuts the power at every single disk operation. Synced messages must still exist afterwards, and none
+//! may count as lost.
 
 use super::*;
 use crate::base::Env;
@@ -7,7 +8,8 @@ use crate::config::Secret;
 use crate::config::jetstream::StoreCipher;
 use crate::model::{FileStreamInfo, StoreCompression, StreamConfig};
 use crate::store::file::crypt::KeyRing;
-use crate::store::file::recover::Remedy;
+use crate::store::file::manifest::Manifests;
+use crate::store::file::recover::{Cause, Remedy};
 use crate::store::redo::{RedoLog, tests as log};
 use crate::store::stream::{Filter, NewMessage, StoredMessage, StreamStore};
 use proptest::prelude::*;
@@ -83,6 +85,11 @@ fn at_end(error: StoreError) -> Result<bool, StoreError> {
     if matches!(error, StoreError::Eof) { Ok(false) } else { Err(error) }
 }
 
+fn watch(env: &Env, log: Option<&Arc<RedoLog>>) -> Result<Watch<'static>, OpenError> {
+    let manifest = Manifests::new(env, Path::new("/"), "A", log).open("S")?;
+    Ok(Watch { manifest: Some(manifest), ..Watch::default() })
+}
+
 struct Run {
     options: Options,
     config: StreamConfig,
@@ -97,15 +104,21 @@ impl Run {
         Self { options, config, seen: Vec::new(), uses_log, log: None }
     }
 
+    fn open(&self, env: &Env, log: Option<&Arc<RedoLog>>) -> Result<Opened, OpenError> {
+        FileStore::open_with(env, Path::new(DIR), self.options.clone(), NOW_NS, watch(env, log)?)
+    }
+
     /// Runs the steps until the disk fails; returns whether it did.
     fn go(&mut self, fs: &CrashFs, steps: &[Step]) -> bool {
         let env = Env::simulated_on(1, Arc::new(fs.clone()));
         let info = FileStreamInfo { config: self.config.clone(), ..FileStreamInfo::default() };
-        let created = FileStore::create(&env, Path::new(DIR), &info, self.options.clone(), NOW_NS);
-        let Ok(mut store) = created else { return true };
-        self.seen = vec![Seen::default()];
         let Ok(log) = self.uses_log.then(|| log::start(fs)).transpose() else { return true };
         self.log = log;
+        let created = watch(&env, self.log.as_ref()).and_then(|watch| {
+            FileStore::create_with(&env, Path::new(DIR), &info, self.options.clone(), NOW_NS, watch)
+        });
+        let Ok(Opened { mut store, .. }) = created else { return true };
+        self.seen = vec![Seen::default()];
         self.log.iter().for_each(|_| store.leave_spent_blocks());
         if store.use_log(self.log.as_ref()).is_err() {
             return true;
@@ -198,8 +211,7 @@ impl Run {
                     .iter()
                     .try_for_each(|log| log.replay(Path::new(DIR)).map(drop))
                     .map_err(std::io::Error::other)?;
-                let opened = FileStore::open(env, Path::new(DIR), self.options.clone(), NOW_NS);
-                let opened = opened.map_err(std::io::Error::other)?;
+                let opened = self.open(env, self.log.as_ref()).map_err(std::io::Error::other)?;
                 assert!(opened.fixes.is_empty(), "{:?}", opened.fixes);
                 *store = opened.store;
                 store.use_log(self.log.as_ref())?;
@@ -217,7 +229,7 @@ impl Run {
     /// been lost.
     fn check(&self, fs: &CrashFs, torn: bool, what: &str) {
         let env = Env::simulated_on(2, Arc::new(fs.clone()));
-        let open = || FileStore::open(&env, Path::new(DIR), self.options.clone(), NOW_NS);
+        let open = || self.open(&env, None);
         let Some(synced) = self.seen.first() else { return };
         if self.uses_log {
             log::start(fs).unwrap();
@@ -226,9 +238,11 @@ impl Run {
         for fix in &opened.fixes {
             // Any of several blocks that were not synced may be torn.
             let harmless = fix.damage.remedy == Remedy::Rewrite || torn;
-            assert!(harmless, "{what}: {fix:?}");
+            let is_loss = matches!(fix.damage.cause, Cause::Missing | Cause::Tail);
+            assert!(harmless && !is_loss, "{what}: {fix:?}");
         }
         let mut store = opened.store;
+        assert_eq!(store.manifest().unwrap().lost().seqs.len(), 0, "{what}");
         let found = look(&mut store).unwrap_or_else(|e| panic!("{what}: {e}"));
         let known = |message: &(&u64, &(Vec<u8>, Vec<u8>))| {
             self.seen.iter().any(|seen| seen.messages.get(message.0) == Some(message.1))
@@ -339,6 +353,19 @@ fn a_replay_undoes_no_later_change_of_a_block() {
         let config = StreamConfig { name: "S".into(), ..StreamConfig::default() };
         let run = Run::new(config, options((seed == 0).then_some(StoreCipher::ChaCha)), true);
         crash_at_each_operation(run, &[&fill[..], &changes, &fill].concat(), seed << 32);
+    }
+}
+
+#[test]
+fn no_removal_looks_like_a_loss() {
+    use Step::{Maintain, Purge, PurgeSubject, Reopen, Store, Sweep, Sync};
+    let fill =
+        [[Store(0, 89), Store(0, 89), Store(1, 89)], [Store(1, 89), Store(1, 89), Store(1, 89)]];
+    let fill = [fill.as_flattened(), &[Store(2, 89), Sync]].concat();
+    let removals = [PurgeSubject(1), Sweep, Reopen, PurgeSubject(0), Maintain, Purge];
+    for compression in [StoreCompression::None, StoreCompression::S2] {
+        let config = StreamConfig { name: "S".into(), compression, ..StreamConfig::default() };
+        crash_everywhere(config, options(None), &[&fill[..], &removals].concat(), 1);
     }
 }
 

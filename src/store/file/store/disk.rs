@@ -4,10 +4,11 @@ use super::super::compress;
 use super::super::crypt::{AssetKey, KeyRing};
 use super::super::files::{self, FileError};
 use super::super::layout;
+use super::super::manifest::Manifest;
 use super::logged::Logged;
 use super::window::Window;
-use crate::base::Env;
 use crate::base::fs::{File, OpenMode};
+use crate::base::{Env, Mono};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -29,10 +30,16 @@ pub(super) struct Disk {
     pub window: Window,
     /// Set while the shared log makes the writes durable.
     pub logged: Option<Logged>,
+    /// Lists the blocks that must exist. Only a server's streams have one.
+    pub manifest: Option<Arc<Manifest>>,
+    /// The blocks that were replaced, and have to be listed again.
+    pub replaced: Vec<u32>,
     /// Whether a block was removed since this was last cleared.
     pub has_removed: bool,
     /// The bytes that were written since the last sync began.
     pub unsynced_bytes: u64,
+    /// When a sync last wrote `lengths.db`, and the last sequence then.
+    pub saved_lengths: (Option<Mono>, u64),
     scratch: Vec<u8>,
 }
 
@@ -76,8 +83,11 @@ impl Disk {
             keys,
             window: Window::default(),
             logged: None,
+            manifest: None,
+            replaced: Vec::new(),
             has_removed: false,
             unsynced_bytes: 0,
+            saved_lengths: (None, 0),
             scratch: Vec::new(),
         }
     }
@@ -147,6 +157,10 @@ impl Disk {
             key.apply(0, &mut content);
         }
         self.window.forget(index);
+        if let Some(manifest) = &self.manifest {
+            manifest.release_block(index, Some(content.len() as u64))?;
+            self.replaced.push(index);
+        }
         self.drop_records(Some(index))?;
         self.env.fs().replace(&self.block_path(index), &content, FILE_MODE)
     }
@@ -176,6 +190,7 @@ impl Disk {
     /// Removes a block's files. This is durable after the directory was synced.
     pub fn remove_block(&mut self, index: u32) -> io::Result<()> {
         self.window.forget(index);
+        self.manifest.iter().try_for_each(|manifest| manifest.release_block(index, None))?;
         self.drop_records(Some(index))?;
         self.has_removed = true;
         let fs = self.env.fs();
@@ -236,7 +251,7 @@ pub(super) fn gone(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-fn to_io(error: FileError) -> io::Error {
+pub(super) fn to_io(error: FileError) -> io::Error {
     match error {
         FileError::Io { source, .. } => source,
         error => io::Error::new(io::ErrorKind::InvalidData, error),

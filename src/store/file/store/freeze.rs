@@ -96,7 +96,7 @@ impl Frozen {
                     Unpacked::Damaged(e) => (false, Some(BlockError::Compressed(e))),
                 };
                 let records = if is_plain { &mut raw } else { &mut unpacked };
-                lengths.expose_damage(records);
+                lengths.expose_damage(records, &hash);
                 let block = Block { records, file_len, is_plain, error };
                 write_block(archive, &block, &hash, state, self.state.last_seq, path)?;
             }

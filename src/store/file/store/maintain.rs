@@ -120,7 +120,11 @@ impl FileStore {
     /// The underlying I/O error. The store accepts no more messages then.
     pub fn maintain(&mut self) -> Result<(), StoreError> {
         self.writing(|store| {
-            store.spent = false;
+            // A removal has left this step to a thread that may wait.
+            if std::mem::take(&mut store.spent) && store.new_block_waits() && store.is_last_spent()
+            {
+                store.new_block()?;
+            }
             store.compact_blocks()?;
             store.compact_subjects();
             let idle = std::mem::replace(&mut store.idle, store.reads);
@@ -304,9 +308,7 @@ impl FileStore {
         // Write no empty file: its high sequence would also apply to sources configured later.
         let content = (!sources.0.is_empty()).then(|| sources.encode(next_seq));
         files.push((self.dir.join(layout::SOURCES), content));
-        let sums = self.blocks.iter().filter(|it| it.messages > 0).map(|it| (it.index, it.lengths));
-        let content = lengths::encode(sums, |body| self.sealed(body));
-        files.push((self.dir.join(layout::LENGTHS), content));
+        files.push((self.dir.join(layout::LENGTHS), self.encoded_lengths()));
         if let Some(index) = self.encoded_index()? {
             files.push((self.disk.dir.join(layout::INDEX), Some(index)));
         }
@@ -316,6 +318,11 @@ impl FileStore {
             files.retain(|(path, _)| path.ends_with(layout::SOURCES));
         }
         Ok(files)
+    }
+
+    pub(super) fn encoded_lengths(&self) -> Option<Vec<u8>> {
+        let sums = self.blocks.iter().filter(|it| it.messages > 0).map(|it| (it.index, it.lengths));
+        lengths::encode(sums, |body| self.sealed(body))
     }
 
     fn encoded_index(&mut self) -> Result<Option<Vec<u8>>, StoreError> {

@@ -2,10 +2,9 @@
 
 use super::super::block;
 use super::super::hash::{HASH_LEN, KeyedHash};
-use super::super::lengths::{LengthSums, has_odd_headers};
+use super::super::lengths::{self, LengthSums, Parities};
 use super::super::record::{
-    self, EMPTY_LEN, Header, Kind, Record, RecordError, append_message, append_skipped,
-    append_tombstone,
+    self, EMPTY_LEN, Header, Kind, Record, append_message, append_skipped, append_tombstone,
 };
 use super::super::state::{BlockState, Gaps};
 use super::super::subjects::Subjects;
@@ -20,7 +19,8 @@ use crate::base::cache::Cached;
 use crate::base::fs::File;
 use crate::base::long_step::{self, BYTES_PER_UNIT};
 use crate::ds::seq_set::SeqSet;
-use crate::store::stream::{NewMessage, StoreError};
+use crate::store::digest::fingerprint;
+use crate::store::stream::{NewMessage, StoreError, StoredMessage};
 use std::io;
 use std::sync::Arc;
 
@@ -53,8 +53,8 @@ pub(super) struct MessageBlock {
     pub is_erased: bool,
     /// The store's count of reads when the block was last read.
     pub used: u64,
-    hash: KeyedHash,
-    body: Body,
+    pub hash: KeyedHash,
+    pub body: Body,
     places: Places,
     /// Its messages by subject, loaded only while searches need them.
     pub postings: Cached<Postings>,
@@ -64,15 +64,12 @@ pub(super) struct MessageBlock {
     /// The checksums for the lengths in its records, as far as they are known.
     pub lengths: LengthSums,
     /// Whether the file was compared with them.
-    verdict: Verdict,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Verdict {
-    Unknown,
-    Sound,
-    /// These messages have wrong lengths.
-    Damaged(Box<[u64]>),
+    is_checked: bool,
+    /// Known once that was done.
+    pub parities: Option<Parities>,
+    /// The wrapping sum of the fingerprints of its messages, without those from `unsummed` on.
+    pub sum: u64,
+    pub unsummed: Option<u64>,
 }
 
 impl MessageBlock {
@@ -105,7 +102,8 @@ impl MessageBlock {
         let mut block = Self::recovered(disk, &state, written, false);
         block.places = Places::empty();
         block.body.open = true;
-        (block.lengths.last_seq, block.verdict) = (last.0, Verdict::Sound);
+        (block.lengths.last_seq, block.is_checked) = (last.0, true);
+        block.parities = Some(Parities::default());
         (block.census, block.tombstones) = (Census::empty(), Some(written / EMPTY_LEN as u64));
         block
     }
@@ -137,7 +135,10 @@ impl MessageBlock {
             census: Census::default(),
             tombstones: None,
             lengths: LengthSums::default(),
-            verdict: Verdict::Unknown,
+            is_checked: false,
+            parities: None,
+            sum: 0,
+            unsummed: Some(0),
         }
     }
 
@@ -208,12 +209,12 @@ impl MessageBlock {
         Ok(())
     }
 
-    /// Appends a message; returns the length of its record.
+    /// Appends a message; returns the length of its record. Only a store with replicas `sums` its content.
     pub fn append_message(
         &mut self,
         new: &NewMessage<'_>,
-        seq: u64,
-        time_ns: i64,
+        (seq, time_ns): Stamp,
+        sums: bool,
     ) -> Result<u64, StoreError> {
         let at = self.len();
         let NewMessage { subject, headers, payload, .. } = *new;
@@ -230,6 +231,17 @@ impl MessageBlock {
         if self.has_all_lengths() {
             self.lengths.add(hash, subject.len(), headers.len());
             self.lengths.last_seq = seq;
+        }
+        self.parities.iter_mut().for_each(|parities| parities.add(seq, subject, headers));
+        if self.messages == 0 {
+            (self.sum, self.unsummed) = (0, None);
+        }
+        match self.unsummed {
+            None if sums => {
+                self.sum =
+                    self.sum.wrapping_add(fingerprint((seq, time_ns), subject, headers, payload));
+            }
+            first => self.unsummed = Some(first.map_or(seq, |first| first.min(seq))),
         }
         if self.messages == 0 {
             self.first = (seq, time_ns);
@@ -283,7 +295,7 @@ impl MessageBlock {
     pub fn discard_unwritten(&mut self) {
         self.body.discard_unwritten();
         self.end_at(self.flushed);
-        self.verdict = Verdict::Unknown;
+        self.is_checked = false;
     }
 
     /// Whether the checksums for lengths cover all its messages, so that they can cover the next.
@@ -295,7 +307,7 @@ impl MessageBlock {
     /// cover all records from then on.
     #[inline]
     pub fn check_lengths(&mut self, disk: &Disk) {
-        if self.verdict == Verdict::Unknown {
+        if !self.is_checked {
             self.read_lengths(disk);
         }
     }
@@ -303,14 +315,55 @@ impl MessageBlock {
     #[cold]
     fn read_lengths(&mut self, disk: &Disk) {
         // Whoever needs a record of an unreadable file gets that error.
-        self.verdict = Verdict::Sound;
+        self.is_checked = true;
         let Ok(mut records) = self.body.read_all(disk) else { return };
         records.extend_from_slice(self.body.unwritten());
         long_step::count(records.len() / BYTES_PER_UNIT);
-        match self.lengths.find_damage(&records) {
-            none if none.is_empty() => self.lengths = LengthSums::of(&records, self.last.0),
-            damaged => self.verdict = Verdict::Damaged(damaged.into()),
+        let damaged = self.lengths.find_damage(&records, &self.hash);
+        if damaged.is_empty() {
+            self.lengths = LengthSums::of(&records, self.last.0);
         }
+        self.parities = Some(Parities::of(&records, &self.hash, &damaged));
+    }
+
+    /// The wrapping sum of the fingerprints of its messages, if it covers all.
+    pub fn content_sum(&self) -> Option<u64> {
+        let is_whole = self.unsummed.and_then(|first| self.next_held(first)).is_none();
+        is_whole.then_some(if self.messages == 0 { 0 } else { self.sum })
+    }
+
+    /// Adds a message that was read to that sum, if it is the next one that the sum lacks.
+    pub fn add_to_sum(&mut self, message: &StoredMessage) {
+        if self.unsummed.and_then(|first| self.next_held(first)) == Some(message.seq) {
+            self.sum = self.sum.wrapping_add(message.fingerprint());
+            self.unsummed = self.next_held(message.seq + 1);
+        }
+    }
+
+    fn take_from_sum(&mut self, disk: &mut Disk, seq: u64) {
+        match self.peek(disk, seq) {
+            Ok(Some(it)) => {
+                let own = fingerprint((seq, it.time_ns), it.subject, it.headers, it.payload);
+                self.sum = self.sum.wrapping_sub(own);
+            }
+            _ => (self.sum, self.unsummed) = (0, Some(0)),
+        }
+    }
+
+    /// Replaces the file by `records` that are all sound. Their `sum` is known if each message has one.
+    pub fn take_mended(
+        &mut self,
+        disk: &mut Disk,
+        records: Vec<u8>,
+        packed: bool,
+        sum: Option<u64>,
+    ) -> Result<(), StoreError> {
+        (self.sum, self.unsummed) = sum.map_or((0, Some(0)), |sum| (sum, None));
+        (self.parities, self.is_checked) = (Some(Parities::of(&records, &self.hash, &[])), true);
+        (self.census, self.tombstones, self.flushed) = (Census::default(), None, self.last);
+        self.replace(disk, records, packed)?;
+        self.forget(disk);
+        Ok(())
     }
 
     /// Closes the block for appending and frees the write buffer. Flush first.
@@ -366,24 +419,29 @@ impl MessageBlock {
     }
 
     /// Reads and verifies message `seq`; `None` if the block does not have it.
-    /// A subject that is not among the stream's `subjects` may have a wrong length.
+    /// The stream's `subjects` tell whether its lengths have to be checked.
     pub fn message<'a>(
         &'a mut self,
         disk: &'a mut Disk,
         subjects: &Subjects,
         seq: u64,
     ) -> Result<Option<Record<'a>>, StoreError> {
-        let is_odd = |it: Record<'_>| has_odd_headers(&it) || subjects.find(it.subject).is_none();
-        if self.verdict == Verdict::Unknown
-            && self.lengths.cover_any()
-            && self.peek(disk, seq)?.is_some_and(is_odd)
-        {
-            self.check_lengths(disk);
+        if !self.is_checked && self.lengths.cover_any() {
+            let mut is_suspect = false;
+            self.record(disk, seq, |bytes, _, _| {
+                let record = Record::decode_unverified(bytes).ok()?;
+                is_suspect = lengths::is_suspect(bytes, &record, subjects);
+                Some(record)
+            })?;
+            if is_suspect {
+                self.check_lengths(disk);
+            }
         }
-        if matches!(&self.verdict, Verdict::Damaged(all) if all.contains(&seq) && self.holds(seq)) {
-            return Err(StoreError::BadMessage(seq));
-        }
-        self.record(disk, seq, Record::decode)
+        self.record(disk, seq, |bytes, hash, parities| {
+            Record::decode(bytes, hash)
+                .ok()
+                .filter(|record| parities.is_none_or(|it| it.admits(record)))
+        })
     }
 
     /// Like [`MessageBlock::message`], but does not verify the hash. For counting and searching.
@@ -392,14 +450,14 @@ impl MessageBlock {
         disk: &'a mut Disk,
         seq: u64,
     ) -> Result<Option<Record<'a>>, StoreError> {
-        self.record(disk, seq, |bytes, _| Record::decode_unverified(bytes))
+        self.record(disk, seq, |bytes, _, _| Record::decode_unverified(bytes).ok())
     }
 
     fn record<'a>(
         &'a mut self,
         disk: &'a mut Disk,
         seq: u64,
-        decode: impl Fn(&'a [u8], &KeyedHash) -> Result<Record<'a>, RecordError>,
+        decode: impl FnOnce(&'a [u8], &KeyedHash, Option<&Parities>) -> Option<Record<'a>>,
     ) -> Result<Option<Record<'a>>, StoreError> {
         if !self.holds(seq) {
             return Ok(None);
@@ -407,7 +465,8 @@ impl MessageBlock {
         let at = self.place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
         let bytes = self.body.read(disk, at, Part::Whole)?;
         long_step::count(1 + bytes.len() / BYTES_PER_UNIT);
-        let record = decode(bytes, &self.hash).ok().filter(|record| record.seq == seq);
+        let record =
+            decode(bytes, &self.hash, self.parities.as_ref()).filter(|record| record.seq == seq);
         record.map(Some).ok_or(StoreError::BadMessage(seq))
     }
 
@@ -464,6 +523,9 @@ impl MessageBlock {
 
     /// Counts message `seq` of `len` bytes as removed.
     pub fn remove(&mut self, disk: &mut Disk, seq: u64, len: u64) -> Result<(), StoreError> {
+        if self.messages > 1 && self.unsummed.is_none_or(|first| seq < first) {
+            self.take_from_sum(disk, seq);
+        }
         self.messages = self.messages.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(len);
         self.compact = false;
@@ -612,7 +674,7 @@ impl MessageBlock {
     ) -> Result<(), StoreError> {
         self.unsynced = false;
         // Records with wrong lengths fail their own hash by now.
-        (self.lengths, self.verdict) = (LengthSums::of(&records, self.last.0), Verdict::Sound);
+        self.lengths = LengthSums::of(&records, self.last.0);
         Ok(self.body.replace(disk, records, packed)?)
     }
 
@@ -620,9 +682,7 @@ impl MessageBlock {
     pub fn records(&mut self, disk: &mut Disk) -> Result<Vec<u8>, StoreError> {
         self.flush(disk)?;
         let mut records = self.body.read_all(disk)?;
-        if self.verdict != Verdict::Sound {
-            self.lengths.expose_damage(&mut records);
-        }
+        self.lengths.expose_damage(&mut records, &self.hash);
         Ok(records)
     }
 

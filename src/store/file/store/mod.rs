@@ -12,10 +12,12 @@
 //! | [`find`] | finds the next and the last message that match a filter |
 //! | [`freeze`] | holds the messages as they are at one moment, for a snapshot |
 //! | [`holes`] | tells the lost end of a block from deleted messages |
+//! | [`losses`] | keeps the manifest, and finds the blocks that are missing or cut short |
 //! | [`queries`] | counts messages and reports states |
 //! | [`stream_store`] | implements [`crate::store::stream::StreamStore`] |
 //! | [`maintain`] | writes the index, compacts blocks, frees memory |
 //! | [`sweep`] | takes purged, expired and erased messages out of the files |
+//! | [`mend`] | finds damaged records, and replaces them with those of another replica or gives them up |
 //! | [`message_block`] | a block: its counts, its records |
 //! | [`body`], [`places`], [`disk`] | a block's bytes, where its records are, its file |
 //! | [`window`], [`pieces`] | the buffer for reads; the chunks of a compressed block |
@@ -43,7 +45,7 @@
 //!   removed before its record is. Messages evicted by `max_msgs` or `max_bytes` share a single
 //!   tombstone, written when anything else is removed.
 //! - A tombstone is dropped only after the record that it deletes is durably gone.
-//! - A block is removed only after a later sequence is durable in another block.
+//! - A block is removed only after a later sequence is durable in another block, and the manifest allows it.
 //! - Recovery reads message ids and the position in each source from records, those of removed
 //!   messages too. A record therefore leaves its file only after `ids.log` and `sources.db` cover it.
 
@@ -64,7 +66,9 @@ mod id_log;
 mod id_log_tests;
 mod limits;
 mod logged;
+mod losses;
 mod maintain;
+mod mend;
 mod message_block;
 mod open;
 mod pieces;
@@ -84,7 +88,7 @@ mod window;
 pub use append::SyncBatch;
 pub use freeze::Frozen;
 pub use maintain::{Checkpoint, Written};
-pub use open::{OpenError, Opened, Options};
+pub use open::{OpenError, Opened, Options, Watch};
 
 use super::crypt::AssetKey;
 use super::state::Totals;
@@ -92,6 +96,7 @@ use super::subjects::Subjects;
 use crate::base::Mono;
 use crate::base::fs::WriteBehind;
 use crate::ds::expiries::Expiries;
+use crate::ds::seq_set::SeqSet;
 use crate::model::StreamConfig;
 use crate::model::Time;
 use crate::store::ids::Ids;
@@ -121,6 +126,8 @@ pub struct FileStore {
     /// The key of the files that are not blocks.
     key: Option<AssetKey>,
     block_len_max: u64,
+    /// Whether a full block grows where a new one would wait for the disk.
+    avoids_waits: bool,
     blocks: VecDeque<MessageBlock>,
     /// The index in `blocks` of the block that was searched for last.
     recent: Cell<usize>,
@@ -134,6 +141,8 @@ pub struct FileStore {
     /// `max_bytes` (`evicted`), or by expiry (`aged`).
     evicted: bool,
     aged: bool,
+    /// The messages of an only copy that have got tombstones since the last sync began, for the manifest.
+    tombstoned: SeqSet,
     /// Messages that the owner must remove.
     proposals: Proposals,
     schedules: Option<Schedules>,
@@ -145,6 +154,8 @@ pub struct FileStore {
     effects: Effects,
     /// While limits are deferred, the subject and size of each new message.
     deferred: Option<Vec<(Box<[u8]>, u64)>>,
+    /// See [`FileStore::has_trusted_index`].
+    has_trusted_index: bool,
     /// Whether the directory may have an index.
     indexed: bool,
     /// Incremented by every change that invalidates a checkpoint in progress or a list of matches.
@@ -211,6 +222,9 @@ impl FileStore {
             if std::mem::take(&mut self.disk.has_removed) && self.disk.logged.is_some() {
                 self.sync_dir()?;
             }
+            if !self.disk.replaced.is_empty() {
+                self.list_replaced()?;
+            }
             Ok(outcome)
         });
         let is_sound = !was_sound || written.is_err() || self.are_counts_sound();
@@ -243,6 +257,11 @@ impl FileStore {
     /// The queue that the writes to its blocks pass. It keeps none, unless the owner says so.
     pub(crate) fn write_behind(&self) -> &WriteBehind {
         &self.behind
+    }
+
+    /// Whether it was opened without reading its records, which may therefore be damaged.
+    pub(crate) fn has_trusted_index(&self) -> bool {
+        self.has_trusted_index
     }
 
     /// The stream's folder.

@@ -6,6 +6,7 @@ use super::super::convert::{self, ConvertError, Converted, Converter};
 use super::super::crypt::KeyRing;
 use super::super::files::{self, FileError};
 use super::super::hash::KeyedHash;
+use super::super::manifest::Manifest;
 use super::super::record::{Kind, Record};
 use super::super::recover::{self, IndexUse, RecoverError, Recovered};
 use super::super::repair::{self, Fix, Purge};
@@ -15,6 +16,7 @@ use super::super::{layout, lengths};
 use super::FileStore;
 use super::disk::Disk;
 use super::limits;
+use super::losses::{self, Shortfall};
 use super::message_block::MessageBlock;
 use crate::base::Env;
 use crate::base::fs::Fs;
@@ -32,7 +34,7 @@ use std::sync::Arc;
 
 /// Maximum number of sequences in a block. No server writes more, so a larger span means
 /// corruption.
-const SPAN_MAX: usize = 16 << 20;
+pub(super) const SPAN_MAX: usize = 16 << 20;
 
 /// Options for opening a store.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +43,20 @@ pub struct Options {
     pub keys: Option<Arc<KeyRing>>,
     /// Length at which the next block begins, bytes; `None` for upstream's choice.
     pub block_len_max: Option<u64>,
+}
+
+/// How a server watches over the files of a stream.
+pub struct Watch<'a> {
+    /// Lists what the stream must have. The store keeps it up to date.
+    pub manifest: Option<Arc<Manifest>>,
+    /// Hears of damage before its traces are removed.
+    pub on_damage: &'a dyn Fn(&Recovered),
+}
+
+impl Default for Watch<'_> {
+    fn default() -> Self {
+        Self { manifest: None, on_damage: &|_| () }
+    }
 }
 
 /// An opened store.
@@ -140,6 +156,21 @@ impl FileStore {
         options: Options,
         now_ns: i64,
     ) -> Result<Self, OpenError> {
+        Ok(Self::create_with(env, dir, info, options, now_ns, Watch::default())?.store)
+    }
+
+    /// As [`FileStore::create`]. If the manifest is that of this very stream, its directory was lost.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn create_with(
+        env: &Env,
+        dir: &Path,
+        info: &FileStreamInfo,
+        options: Options,
+        now_ns: i64,
+        watch: Watch<'_>,
+    ) -> Result<Opened, OpenError> {
         let place = Place {
             fs: env.fs(),
             dir,
@@ -147,7 +178,7 @@ impl FileStore {
             entropy: &mut |buf| env.entropy(buf),
         };
         begin_at(Builder::new(place, info)?, info.config.first_seq)?.finish()?;
-        Ok(Self::open(env, dir, options, now_ns)?.store)
+        Self::open_with(env, dir, options, now_ns, watch)
     }
 
     /// The first step of [`FileStore::create`], for several streams at once. Each needs another
@@ -175,7 +206,7 @@ impl FileStore {
         info: &FileStreamInfo,
         options: Options,
         now_ns: i64,
-        on_damage: &dyn Fn(&Recovered),
+        watch: Watch<'_>,
     ) -> Result<Option<Opened>, OpenError> {
         let mut place = Place {
             fs: env.fs(),
@@ -186,7 +217,7 @@ impl FileStore {
         if !adopt::adopt(&mut place, info)? {
             return Ok(None);
         }
-        Self::open_with(env, dir, options, now_ns, on_damage).map(Some)
+        Self::open_with(env, dir, options, now_ns, watch).map(Some)
     }
 
     /// Opens a stream's directory, whose name must be the stream's. Repairs damage or sets it
@@ -198,10 +229,10 @@ impl FileStore {
     /// with the configured keys, or if its configuration may be damaged so that messages would be
     /// lost. Nothing changes then.
     pub fn open(env: &Env, dir: &Path, options: Options, now_ns: i64) -> Result<Opened, OpenError> {
-        Self::open_with(env, dir, options, now_ns, &|_| ())
+        Self::open_with(env, dir, options, now_ns, Watch::default())
     }
 
-    /// As [`FileStore::open`], and calls `on_damage` before it repairs any.
+    /// As [`FileStore::open`], and also finds what is missing.
     ///
     /// # Errors
     /// The same.
@@ -210,7 +241,7 @@ impl FileStore {
         dir: &Path,
         options: Options,
         now_ns: i64,
-        on_damage: &dyn Fn(&Recovered),
+        Watch { manifest, on_damage }: Watch<'_>,
     ) -> Result<Opened, OpenError> {
         let mut entropy = |buf: &mut [u8]| env.entropy(buf);
         let mut converted = Converted::default();
@@ -224,7 +255,23 @@ impl FileStore {
         }
         let mut place = Place { fs: env.fs(), dir, keys, entropy: &mut entropy };
         let at_ns = if is_replicated { recover::AT_LAST_MESSAGE } else { now_ns };
-        let repaired = repair::repair(&mut place, false, Some(at_ns), on_damage)?;
+        let short = manifest.as_ref().map(|it| losses::short_blocks(env.fs(), dir, it));
+        let short = short.unwrap_or_default();
+        let removals = manifest.as_ref().filter(|_| !is_replicated).map(|it| it.removals());
+        let (removals, verify) = (removals.unwrap_or_default(), !short.is_empty());
+        let mut repaired = repair::repair(&mut place, verify, Some(at_ns), &removals, on_damage)?;
+        let mut shortfall = Shortfall::default();
+        if let Some(manifest) = &manifest {
+            let found = &mut repaired.stream;
+            let last_block = found.blocks.last().map_or(0, |block| block.index);
+            manifest.bind(found.info.created.unix_ns(), last_block).map_err(StoreError::Io)?;
+            shortfall = Shortfall::find(env.fs(), manifest, (found, &repaired.fixes), &short);
+            found.damage = std::mem::take(&mut shortfall.damage);
+            if !found.damage.is_empty() {
+                on_damage(found);
+            }
+            repaired.fixes.extend(found.damage.drain(..).map(losses::unrepaired));
+        }
         let Recovered {
             info, totals, blocks, subjects, index, messages_dir, key, unexplained, ..
         } = repaired.stream;
@@ -246,6 +293,7 @@ impl FileStore {
             created: info.created,
             key,
             block_len_max,
+            avoids_waits: false,
             blocks: VecDeque::new(),
             recent: Cell::default(),
             subjects,
@@ -254,6 +302,7 @@ impl FileStore {
             aged_seq: 0,
             evicted: config.max_msgs > 0 || config.max_bytes > 0,
             aged: config.max_age.0 > 0,
+            tombstoned: Default::default(),
             proposals: Proposals::default(),
             schedules: config.allow_msg_schedules.then(Schedules::new),
             sources: Sources::default(),
@@ -262,6 +311,7 @@ impl FileStore {
             id_log: Default::default(),
             effects: Effects::default(),
             deferred: None,
+            has_trusted_index: index == IndexUse::Sound,
             indexed: true,
             epoch: 0,
             unexplained,
@@ -289,6 +339,8 @@ impl FileStore {
         store.resume_sweeps(now_ns);
         store.recover_derived(now_ns)?;
         store.recover_ids(now_ns)?;
+        store.disk.manifest = manifest;
+        store.accept_losses(shortfall, is_replicated)?;
         if let Some(last_seq) = store.unfinished_batch() {
             store.truncate(last_seq, now_ns)?;
         }

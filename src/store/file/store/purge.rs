@@ -1,6 +1,7 @@
 //! Removes many messages at once: purge, compact and truncate.
 
 use super::super::layout;
+use super::super::manifest::Ticket;
 use super::super::record::SEQ_MAX;
 use super::FileStore;
 use super::disk::{Disk, gone};
@@ -45,6 +46,9 @@ impl FileStore {
     /// since a store that has failed is still read.
     fn empty(&mut self, last: Stamp) -> Result<(), StoreError> {
         self.epoch += 1;
+        // A stream without any block may report a loss, too.
+        let last_block = self.blocks.back().map_or(0, |block| block.index);
+        self.manifest().map_or(Ok(()), |manifest| manifest.release_blocks(last_block, true))?;
         self.disk.drop_records(None)?;
         let emptied = self.empty_only_block(last)?;
         let has_trash = emptied.is_none();
@@ -59,7 +63,7 @@ impl FileStore {
             self.forget_all();
             if has_trash { self.remove_trash() } else { Ok(()) }
         })?;
-        Ok(())
+        Ok(self.stage_manifest().map_or(Ok(()), Ticket::commit)?)
     }
 
     /// Purges a folder that has only one block and its index, with fewer syncs than a new folder takes.
@@ -158,6 +162,7 @@ impl FileStore {
         self.drop_derived()?;
         self.flush_last()?;
         self.sources_saved = 0;
+        self.manifest().map_or(Ok(()), |manifest| manifest.release_seqs_after(0))?;
         self.empty((0, now_ns))?;
         self.totals.first_seq = 0;
         Ok(())
@@ -178,6 +183,10 @@ impl FileStore {
         self.persist_evictions()?;
         self.drop_index()?;
         // Remove whole blocks before `seq`, but never the last one.
+        let last_whole = self.blocks.iter().rev().skip(1).find(|block| block.last.0 < seq);
+        if let Some((manifest, block)) = self.manifest().zip(last_whole) {
+            manifest.release_blocks(block.index, false)?;
+        }
         while self.blocks.len() > 1 && self.blocks.front().is_some_and(|b| b.last.0 < seq) {
             self.forget_oldest_block(0)?;
             // The block's tombstones belong to blocks that are gone. Make their removal durable
@@ -340,6 +349,7 @@ impl FileStore {
         self.drop_derived()?;
         self.drop_index()?;
         self.flush_last()?;
+        self.manifest().map_or(Ok(()), |manifest| manifest.release_seqs_after(seq))?;
         let at = self.block_of(seq).min(self.blocks.len().saturating_sub(1));
         // Rewrite empty blocks first. They may still hold records of removed messages, but their
         // sequence range is lost on restart.

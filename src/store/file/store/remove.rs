@@ -102,7 +102,7 @@ impl FileStore {
         self.forget(gone);
         if is_empty && self.leaves_spent && why != RemovalReason::Asked {
             self.spent = true;
-        } else if is_empty && self.leaves_spent && self.disk.logged.is_some() {
+        } else if is_empty && self.leaves_spent {
             self.leave_emptied(at)?;
         } else if is_empty {
             self.remove_spent(at)?;
@@ -117,14 +117,16 @@ impl FileStore {
 
     /// Has maintenance remove a block without messages, so that no ack waits for the syncs of the files and the log.
     fn leave_emptied(&mut self, at: usize) -> Result<(), StoreError> {
-        if at + 1 == self.blocks.len() {
-            if self.blocks[at].len() < SPENT_LEN {
-                return Ok(());
-            }
+        self.spent |= at + 1 < self.blocks.len() || self.is_last_spent();
+        if at + 1 == self.blocks.len() && self.is_last_spent() && !self.new_block_waits() {
             self.new_block()?;
         }
-        self.spent = true;
         Ok(())
+    }
+
+    /// Whether the last block has no messages, and is long enough to be replaced.
+    pub(super) fn is_last_spent(&self) -> bool {
+        self.blocks.back().is_some_and(|block| block.messages == 0 && block.len() >= SPENT_LEN)
     }
 
     /// Writes one tombstone for all messages evicted by `max_msgs` or `max_bytes`. Call it before

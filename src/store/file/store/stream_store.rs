@@ -1,6 +1,7 @@
 //! Implements [`StreamStore`] for the file store.
 
 use super::super::record::message_len;
+use super::super::state::Gaps;
 use super::FileStore;
 use super::remove::RemovalReason;
 use super::sweep::SOON;
@@ -11,7 +12,9 @@ use crate::store::lookahead::Lookahead;
 use crate::store::redo::RedoLog;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
-use crate::store::stream::{Effects, Filter, NewMessage, StoreError, StoredMessage, StreamStore};
+use crate::store::stream::{
+    Effects, Filter, Inspector, Mended, NewMessage, StoreError, StoredMessage, StreamStore,
+};
 use crate::store::stream_state::{DeleteBlock, EncodedStreamState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use std::sync::Arc;
 const MANY_SUBJECTS: usize = 10_000;
 
 impl FileStore {
-    fn read(&mut self, seq: u64, out: &mut StoredMessage) -> Result<bool, StoreError> {
+    pub(super) fn read(&mut self, seq: u64, out: &mut StoredMessage) -> Result<bool, StoreError> {
         let at = self.block_of(seq);
         if !self.blocks.get(at).is_some_and(|block| block.holds(seq)) {
             return Ok(false);
@@ -161,6 +164,10 @@ impl StreamStore for FileStore {
         self.waits_for_room(message_len(len, 1, 0) as u64)
     }
 
+    fn avoid_waits(&mut self, avoids: bool) {
+        self.avoids_waits = avoids;
+    }
+
     fn defer_flush(&mut self, max: u64) -> bool {
         let is_small = self.blocks.back().is_some_and(|block| (1..max).contains(&block.pending()));
         self.is_flush_deferred |= is_small;
@@ -239,6 +246,34 @@ impl StreamStore for FileStore {
             true => Ok(self.subject.clone()),
             false => Err(StoreError::NotFound),
         }
+    }
+
+    fn inspect(&mut self, seqs: (u64, u64), visit: Inspector<'_>) -> Result<(), StoreError> {
+        self.check_open()?;
+        self.inspect_records(seqs, visit)
+    }
+
+    fn content_sum(&self) -> Option<u64> {
+        self.blocks
+            .iter()
+            .try_fold(0, |all: u64, block| Some(all.wrapping_add(block.content_sum()?)))
+    }
+
+    fn mend(&mut self, messages: &[StoredMessage], now_ns: i64) -> Result<Mended, StoreError> {
+        self.writing(|store| store.mend_records(messages, now_ns))
+    }
+
+    fn recount(&mut self) -> Result<(), StoreError> {
+        self.check_open()?;
+        self.recount_records()
+    }
+
+    fn give_up_damaged(&mut self) -> Result<Gaps, StoreError> {
+        self.writing(Self::give_up_records)
+    }
+
+    fn enforce_limits(&mut self) -> Result<(), StoreError> {
+        self.writing(|store| store.enforce_subjects().and_then(|()| store.enforce_totals()))
     }
 
     fn remove(&mut self, seq: u64) -> Result<bool, StoreError> {
@@ -492,6 +527,7 @@ impl StreamStore for FileStore {
         // After a failure writes may be left, which must not reach the files once they are open again.
         _ = self.write_behind().write_queued();
         self.disk.cut_unsynced();
+        self.manifest().inspect(|manifest| manifest.close());
         self.folder.leave();
         self.closed = true;
         self.blocks.clear();
@@ -502,6 +538,7 @@ impl StreamStore for FileStore {
         self.closed = true;
         self.blocks.clear();
         self.folder.leave();
+        self.manifest().map_or(Ok(()), |manifest| manifest.remove())?;
         self.remove_all()
     }
 }

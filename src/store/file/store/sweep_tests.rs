@@ -206,3 +206,21 @@ fn copies_wait_until_there_is_room() {
     assert_eq!(sweep_all(&mut store, NOW_NS).unwrap(), 1);
     assert!(!has_removed(&mut store));
 }
+
+/// The thread that brings an ack reads a connection.
+#[test]
+fn an_ack_that_empties_a_compressed_queue_leaves_its_files_to_maintenance() {
+    let fs = CrashFs::default();
+    let env = Env::simulated_on(1, Arc::new(fs.clone()));
+    let config = StreamConfig { compression: StoreCompression::S2, ..StreamConfig::default() };
+    let mut store = create(&env, config, Options::default());
+    let new = NewMessage { subject: b"a", payload: &vec![b'x'; 70_000], ..NewMessage::default() };
+    store.store(new, NOW_NS).unwrap();
+    store.flush().unwrap();
+    let longest = || fs.files().iter().map(|(_, content)| content.len()).max().unwrap();
+    store.remove(1).unwrap();
+    assert!(longest() > 70_000 && store.wants_maintenance());
+    store.maintain().unwrap();
+    assert!(longest() < 70_000);
+    assert_eq!((store.fast_state().messages, store.last_seq()), (0, 1));
+}

@@ -246,6 +246,28 @@ fn a_record_that_was_read_wrongly_is_read_again() {
 }
 
 #[test]
+fn a_caller_that_cannot_wait_leaves_a_full_block_to_the_next() {
+    let plain = StreamConfig { name: "S".into(), ..StreamConfig::default() };
+    let compression = crate::model::StoreCompression::S2;
+    let compressed = StreamConfig { compression, ..plain.clone() };
+    for (config, cipher) in [(compressed, None), (plain, Some(StoreCipher::Aes))] {
+        let mut files = Files::new(&config, cipher);
+        files.put(1);
+        assert!(!files.store.waits_for_disk(6));
+        files.store.avoid_waits(true);
+        files.put(30);
+        files.remove([2]);
+        assert_eq!(files.store.blocks.len(), 1);
+        assert!(files.store.waits_for_disk(6));
+        files.store.avoid_waits(false);
+        files.put(1);
+        assert_eq!(files.store.blocks.len(), 2);
+        files.reopen_without_index();
+        assert_eq!(files.store.state().messages, 31);
+    }
+}
+
+#[test]
 fn maintenance_closes_the_files_that_are_not_read() {
     let mut files = files();
     files.put(500);

@@ -80,6 +80,12 @@ struct Entry {
 struct Entries {
     list: Vec<Entry>,
     arena: Vec<u8>,
+    /// A bit for each length that a name has had; see [`length_bit`].
+    lengths: u128,
+}
+
+fn length_bit(len: usize) -> u128 {
+    1 << len.min(u128::BITS as usize - 1)
 }
 
 impl Entries {
@@ -111,6 +117,7 @@ impl Entries {
     #[inline(always)]
     fn push(&mut self, name: &[u8], state: SubjectState) -> Option<SubjectId> {
         let id = SubjectId::try_from(self.list.len()).ok()?;
+        self.lengths |= length_bit(name.len());
         reserve(&mut self.arena, name.len());
         self.arena.extend_from_slice(name);
         reserve(&mut self.list, 1);
@@ -161,7 +168,7 @@ impl Subjects {
     /// Reserves room for this many subjects with this many bytes in all.
     pub fn with_capacity(subjects: usize, bytes: usize) -> Self {
         let (list, arena) = (Vec::with_capacity(subjects), Vec::with_capacity(bytes));
-        let entries = Entries { list, arena };
+        let entries = Entries { list, arena, lengths: 0 };
         Self { table: HashTable::with_capacity(subjects), entries, ..Self::default() }
     }
 
@@ -191,6 +198,11 @@ impl Subjects {
         let is = |slot: &Slot| slot.hash == hash && self.entries.name(slot.id) == subject;
         let id = self.table.find(table_hash(hash), is)?.id;
         (self.state(id).messages > 0).then_some(id)
+    }
+
+    /// Whether a subject may have this length. That is quicker to tell than [`Subjects::find`].
+    pub fn may_have_len(&self, len: usize) -> bool {
+        self.entries.lengths & length_bit(len) != 0
     }
 
     /// The state of a subject with messages.
@@ -443,7 +455,7 @@ impl Subjects {
 
     /// Removes all entries without messages.
     fn compact(&mut self) {
-        let Entries { list, arena } = &mut self.entries;
+        let Entries { list, arena, .. } = &mut self.entries;
         // Maps old ids to new ones.
         let mut kept: Vec<Option<SubjectId>> = Vec::with_capacity(list.len());
         let (mut next, mut start, mut end) = (0, 0, 0);

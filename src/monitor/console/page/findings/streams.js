@@ -21,6 +21,17 @@ export function streamFindings(stream, trends, now) {
   const [title, path] = [`Stream ${stream.name}`, streamPath(stream)];
   const { config, mirror, sources = [] } = stream.info;
   const found = [...groupFindings(stream, title, path, now), ...extensionFindings(stream, title, path, trends)];
+  const { msgs, consumers } = stream.info.state.lost ?? {};
+  if (msgs) {
+    found.push(finding('stream-lost', 'critical', path,
+      `${title} has lost messages with their files: ${bytes(stream.info.state.lost.bytes)}, from sequence ${msgs[0]} on.`,
+      'Check the disk, and restore the stream from a backup. A purge ends this report.'));
+  }
+  if (consumers) {
+    found.push(finding('consumer-lost', 'critical', path,
+      `${title} has lost the files of ${count(consumers.length, 'consumer')}: ${consumers.join(', ')}.`,
+      'Create each one again, or delete it. Until then, an interest stream on a single server keeps all messages.'));
+  }
   const [fullest] = limitsOf(stream.info);
   if (fullest?.share >= NEAR) {
     const text = `${title} is at ${percent(fullest.share)} of its ${fullest.option}: ${fullest.text}.`;

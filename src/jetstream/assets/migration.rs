@@ -1,9 +1,8 @@
 //! Drives the groups that this server leads towards their desired state. One task serves all of
 //! them, and sleeps while no group changes.
 
-mod progress;
-
 use super::Assets;
+use super::progress::Progress;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::{Sort as _, SortedMap};
 use crate::base::{Mono, json};
@@ -17,7 +16,6 @@ use crate::jetstream::plan::desired::{Report, among, same, without};
 use crate::jetstream::plan::migration::{Asset, Step, View};
 use crate::jetstream::plan::table::{Change, Table};
 use crate::raft::wire::PeerId;
-use progress::Progress;
 use serde::Serialize;
 use std::io;
 use std::sync::Arc;
