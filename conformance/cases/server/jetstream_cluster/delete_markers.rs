@@ -79,6 +79,8 @@ async fn a_new_leader_looks_again(cx: Cx) {
     let expiry = Instant::now() + Duration::from_secs(3);
     join_all(streams.iter().map(|(name, _)| js.publish(name, ""))).await;
     join_all(streams.iter().map(|(name, _)| replicas_hold(&cluster, name, [1, 1, 1]))).await;
+    // Without a majority nobody takes over, however soon the leader's end is noticed.
+    freeze(&cluster, &[2]).await;
     cluster.kill(0);
     for (name, group) in &streams {
         let entry = message_entry(Message {
@@ -91,6 +93,8 @@ async fn a_new_leader_looks_again(cx: Cx) {
         last_words(&cluster, (0, 1), group, Batch::of(EntryKind::Normal, &entry)).await;
     }
     in_time!(Instant::now() < expiry, "the messages expired before the leader's last words");
+    sleep_until(expiry + Duration::from_millis(700)).await;
+    thaw(&cluster, &[2]);
     for (name, _) in &streams {
         replicas_hold(&cluster, name, [1, 2, 2]).await;
         js.stream_leader_without(name, 0).await;
