@@ -166,3 +166,44 @@ fn a_source_whose_disk_stalls_copies_each_message_once() {
         });
     }
 }
+
+/// At the old position it would skip the successor's first messages, and so have it remove them.
+#[test]
+fn the_consumer_of_an_operator_skips_nothing_of_a_recreated_origin() {
+    // In a long pause the source finds no consumer. A short one it does not notice.
+    for (retention, pause) in [("interest", SETTLE), ("workqueue", SETTLE), ("interest", MILLI)] {
+        with_cluster(async move |cluster| {
+            let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+            let request = async |to: &str, body: &str| {
+                let text = format!("PONG\r\nPUB $JS.API.{to} r {}\r\n{body}\r\n", body.len());
+                socket.write_all(text.as_bytes()).await.unwrap();
+                cluster.world.sleep(50 * MILLI).await;
+            };
+            let create = async || {
+                let origin = json!({"name": "S", "num_replicas": 3, "retention": retention});
+                request("STREAM.CREATE.S", &origin.to_string()).await;
+                cluster.world.sleep(pause).await;
+                let config = json!({
+                    "durable_name": "C", "deliver_subject": "to", "ack_policy": "flow_control",
+                    "idle_heartbeat": 1_000_000_000,
+                });
+                let consumer = json!({"stream_name": "S", "config": config});
+                request("CONSUMER.CREATE.S.C", &consumer.to_string()).await;
+            };
+            create().await;
+            let source = json!({"name": "S", "consumer": {"name": "C", "deliver_subject": "to"}});
+            let copy = json!({"name": "ALL", "num_replicas": 3, "sources": [source]});
+            request("STREAM.CREATE.ALL", &copy.to_string()).await;
+            cluster.publish_letters("ab").await;
+            assert_eq!(cluster.letters_of("ALL").await, "ab");
+            // The next leader has had no delivery, so it sees no gap in their numbers.
+            request("STREAM.LEADER.STEPDOWN.ALL", "").await;
+            cluster.world.sleep(SETTLE).await;
+
+            request("STREAM.DELETE.S", "").await;
+            create().await;
+            cluster.publish_letters("cde").await;
+            assert_eq!(cluster.letters_of("ALL").await, "abcde", "{retention}, {pause:?}");
+        });
+    }
+}

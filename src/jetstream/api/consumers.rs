@@ -193,8 +193,7 @@ fn check_identity(
     stream: &StreamConfig,
 ) -> Result<(), ApiError> {
     if config.direct || config.sourcing {
-        let expected = headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes());
-        if expected.is_some_and(|it| !it.is_empty() && it != identity.as_bytes()) {
+        if expects_other_stream(call, identity) {
             if name_backup(call, stream) {
                 call.answer_with(STREAM_IDENTITY, identity);
             }
@@ -203,6 +202,12 @@ fn check_identity(
         call.answer_with(STREAM_IDENTITY, identity);
     }
     Ok(())
+}
+
+/// Whether a source asks for an earlier stream of this name.
+fn expects_other_stream(call: &Call<'_>, identity: &str) -> bool {
+    let expected = headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes());
+    expected.is_some_and(|it| !it.is_empty() && it != identity.as_bytes())
 }
 
 /// Tells a source where the backup ends, if its origin was restored from one of the stream that it has read.
@@ -322,7 +327,9 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
     let consumer = stream.consumer(&call.name(3))?;
     call.hold.set(Some(consumer.hold()));
     let own = consumer.clone();
-    let ask = || own.reset_for_client(request.seq);
+    // A position in an earlier stream would skip messages of this one, which retention may then remove.
+    let seq = if expects_other_stream(call, &stream.identity()) { 0 } else { request.seq };
+    let ask = || own.reset_for_client(seq);
     call.answer_with_quorum(RESET, ask, move |call, reset_seq| {
         // The identity lets the client notice a recreated stream.
         if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {

@@ -250,8 +250,10 @@ impl Origin {
                         }
                     }
                 }
-                Next::Ignore => {}
-                Next::Again => {
+                // An operator's consumer was reset to after the stored messages. If it delivers their
+                // sequences anew, it may read a successor, and flow control would acknowledge those.
+                Next::Ignore if self.source.consumer.is_none() || delivery.deliveries > 1 => {}
+                Next::Ignore | Next::Again => {
                     if let Some(left) = self.store(state, &mut gathered, now, posts) {
                         return Some(left);
                     }
