@@ -190,7 +190,9 @@ fn a_backlog_that_grows_is_found() {
 fn findings_are_functions_of_documents() {
     let Some(mut tab) = Tab::start() else { return };
     let server = Server::start(JETSTREAM);
-    let varz = server.get("/varz");
+    let mut varz = server.get("/varz");
+    // This machine's disk may be slow.
+    varz["slow_sync_time"] = json!(null);
     let (own, other) = (free_port(), free_port());
     let server = Server::start(&format!(
         "gateway {{ name: A, listen: 127.0.0.1:{own}, gateways: [\
