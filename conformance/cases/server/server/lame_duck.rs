@@ -88,10 +88,13 @@ async fn an_interrupt_ends_it_at_once(cx: Cx) {
     let mut server = cx.server("lame_duck_grace_period: '60s', lame_duck_duration: '2m'").await;
     let mut told = clients(&server, 5).await;
     enter(&server).await;
+    // Clients are told only after the listener has closed.
+    for c in &mut told {
+        assert_eq!(c.info().await["ldm"], true);
+    }
     server.signal(Signal::INT);
     assert_eq!(server.ended().await, Some(0));
     for c in &mut told {
-        assert_eq!(c.info().await["ldm"], true);
         c.expect_closed().await;
     }
     assert!(!server.log().contains("Closing existing clients"));

@@ -60,8 +60,10 @@ impl SyncBatch {
         });
         let listed = self.listing.filter(|_| synced.is_ok()).map_or(Ok(()), Ticket::commit);
         if let Some((env, path, content)) = self.lengths.filter(|_| !self.folder.is_left()) {
+            // This runs outside the stream's lock, so a stop may write the same file meanwhile.
+            let aside = path.with_added_extension("sync.tmp");
             // The messages are durable without the file, for which a full disk may have no room.
-            _ = self.folder.run(|| replace::whole(env.fs(), &path, &content, false));
+            _ = self.folder.run(|| replace::whole_through(env.fs(), &aside, &path, &content));
         }
         match &self.records {
             // The files are durable even if the log has failed.
