@@ -1,13 +1,15 @@
 //! Checksums for the lengths of a record's subject and headers, which its own hash leaves out.
 //!
-//! `lengths.db` has three sums for each block, over the records of its messages up to a sequence: of their
+//! There are three sums for each block, over the records of its messages up to a sequence: of their
 //! hashes, of their lengths, and of each hash times its lengths. The first tells whether the sums are for these
 //! records at all, so upstream may change the blocks, and a crash may leave an old file. The other two show
 //! damage, and which record has it.
 //!
 //! Whoever reads a whole block compares it. The reader of one message does so only if a flipped bit could
 //! explain its lengths. From then on, and in a block that this process has begun, [`Parities`] check each read.
-//! The file is written with the sync after which a log drops its copy of a record, at most once a second.
+//!
+//! `lengths.db` is written with the index. The stream's manifest has the sums that have changed since, from
+//! the moment at which a log drops its copy of a record.
 //!
 //! ```text
 //! (u32 block | u64 last sequence | u64 hashes | u64 lengths | u64 products)*, sealed like meta.inf | hash
@@ -38,6 +40,9 @@ pub(super) struct LengthSums {
 /// The sums of a stream's blocks, by their numbers.
 pub(super) type LengthTable = SortedMap<u32, LengthSums>;
 
+/// The sums that a manifest has, each sealed like `meta.inf`.
+pub(super) type SealedSums = SortedMap<u32, Box<[u8]>>;
+
 /// The records of messages with their offsets, up to the first whose end is unknown.
 fn messages(records: &[u8]) -> impl Iterator<Item = (usize, Record<'_>)> {
     let mut end = 0;
@@ -65,6 +70,16 @@ impl LengthSums {
             sums.add(record.hash, record.subject.len(), record.headers.len());
         }
         sums
+    }
+
+    /// The four numbers, as the file and the manifest have them.
+    pub fn encode(&self) -> Vec<u8> {
+        [self.last_seq, self.hashes, self.lengths, self.products].map(u64::to_le_bytes).concat()
+    }
+
+    fn decode(cursor: &mut Cursor<'_>) -> Option<Self> {
+        let (last_seq, hashes) = (cursor.u64()?, cursor.u64()?);
+        Some(Self { last_seq, hashes, lengths: cursor.u64()?, products: cursor.u64()? })
     }
 
     /// Adds a record.
@@ -208,8 +223,7 @@ pub(super) fn encode(
     let mut body = Vec::new();
     for (index, sums) in blocks.filter(|(_, sums)| sums.cover_any()) {
         body.extend_from_slice(&index.to_le_bytes());
-        let numbers = [sums.last_seq, sums.hashes, sums.lengths, sums.products];
-        body.extend(numbers.into_iter().flat_map(u64::to_le_bytes));
+        body.extend(sums.encode());
     }
     let mut file = seal(Some(body).filter(|body| !body.is_empty())?);
     let sum = KeyedHash::named(layout::LENGTHS).sum(&[&file]);
@@ -217,26 +231,31 @@ pub(super) fn encode(
     Some(file)
 }
 
-/// Reads the file in a stream's folder. One that is missing, damaged or under another key covers nothing.
+/// Reads the file in a stream's folder, and adds the `listed` sums. What is missing, damaged or under another key
+/// covers nothing.
 pub(super) fn read(
     fs: &dyn Fs,
     dir: &Path,
     key: Option<&AssetKey>,
+    listed: &SealedSums,
 ) -> Result<LengthTable, FileError> {
     let file = files::read_if_there(fs, &dir.join(layout::LENGTHS))?.unwrap_or_default();
+    let unseal = |body: &[u8]| key.map_or_else(|| Some(body.to_vec()), |key| key.unseal(body).ok());
     let content = || {
         let (body, sum) = file.split_last_chunk()?;
         (*sum == KeyedHash::named(layout::LENGTHS).sum(&[body])).then_some(())?;
-        key.map_or_else(|| Some(body.to_vec()), |key| key.unseal(body).ok())
+        unseal(body)
     };
     let content = content().unwrap_or_default();
     let mut cursor = Cursor::new(&content);
-    let next = || {
-        let (index, last_seq, hashes) = (cursor.u32()?, cursor.u64()?, cursor.u64()?);
-        Some((
-            index,
-            LengthSums { last_seq, hashes, lengths: cursor.u64()?, products: cursor.u64()? },
-        ))
-    };
-    Ok(std::iter::from_fn(next).collect())
+    let next = || Some((cursor.u32()?, LengthSums::decode(&mut cursor)?));
+    let mut table: LengthTable = std::iter::from_fn(next).collect();
+    for (index, sealed) in listed.iter() {
+        let content = unseal(sealed).unwrap_or_default();
+        let mut cursor = Cursor::new(&content);
+        if let Some(sums) = LengthSums::decode(&mut cursor).filter(|_| cursor.is_empty()) {
+            table.insert(*index, sums);
+        }
+    }
+    Ok(table)
 }

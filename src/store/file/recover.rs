@@ -19,7 +19,7 @@ use super::files::{self, BlockError, BlockReader, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
 use super::index::{Index, IndexError};
 use super::layout;
-use super::lengths::{self, LengthTable};
+use super::lengths::{self, LengthTable, SealedSums};
 use super::manifest::Removals;
 use super::record::{Kind, Record, RecordError};
 use super::scan::Scan;
@@ -182,6 +182,8 @@ pub struct Recovered {
     pub messages_dir: PathBuf,
     /// The stream's key, which seals `meta.inf` and `index.db`.
     pub key: Option<AssetKey>,
+    /// The checksums of lengths in its manifest.
+    pub(super) listed_lengths: SealedSums,
 }
 
 /// Why a directory cannot be read as a stream's.
@@ -230,16 +232,18 @@ pub fn stream_named(
     name: &str,
     options: Options<'_>,
 ) -> Result<Recovered, RecoverError> {
-    stream_without(fs, dir, name, options, &Removals::default())
+    stream_without(fs, dir, name, options, &Removals::default(), &SealedSums::new())
 }
 
-/// Like [`stream_named`], and finds the tombstones that are lost among those of a manifest's `removals`.
+/// Like [`stream_named`], and finds the tombstones that are lost among those of a manifest's `removals`. That
+/// manifest's `lengths` take the place of the file's.
 pub(super) fn stream_without(
     fs: &dyn Fs,
     dir: &Path,
     name: &str,
     options: Options<'_>,
     removals: &Removals,
+    lengths: &SealedSums,
 ) -> Result<Recovered, RecoverError> {
     let meta = files::meta(fs, dir, name, name, options.keys)?;
     let path = dir.join(layout::META);
@@ -249,6 +253,7 @@ pub(super) fn stream_without(
         return Err(RecoverError::Name { path, name: info.config.name });
     }
     let mut recovered = Recovered::new(info, messages_dir(fs, dir)?, meta.key);
+    recovered.listed_lengths = lengths.clone();
     if !meta.sum_matches {
         recovered.report(path, 0..0, None, Cause::MetaSum, Remedy::Rewrite);
     }
@@ -359,12 +364,13 @@ impl Recovered {
             set_aside: Vec::new(),
             messages_dir,
             key,
+            listed_lengths: SealedSums::new(),
         }
     }
 
     pub(super) fn lengths(&self, fs: &dyn Fs) -> Result<LengthTable, FileError> {
         let dir = self.messages_dir.parent().unwrap_or(&self.messages_dir);
-        lengths::read(fs, dir, self.key.as_ref())
+        lengths::read(fs, dir, self.key.as_ref(), &self.listed_lengths)
     }
 
     /// The numbers of the existing blocks. Also records blocks that were set aside.

@@ -32,7 +32,7 @@ use super::crypt::AssetKey;
 use super::files::{self, FileError};
 use super::hash::KeyedHash;
 use super::layout;
-use super::lengths::LengthSums;
+use super::lengths::{LengthSums, SealedSums};
 use super::manifest::Removals;
 use super::record::{Kind, append_skipped, append_tombstone};
 use super::recover::{self, Cause, Damage, Options, RecoverError, Recovered, Remedy};
@@ -118,8 +118,8 @@ pub enum Purge {
 
 /// Reads the directory of a stream like [`recover::stream`] and repairs what it can.
 ///
-/// `verify` and `now_ns` have the same meaning as in [`Options`]. The `removals` stay removed. `on_damage` is called before
-/// the repair removes the traces of the damage.
+/// `verify` and `now_ns` have the same meaning as in [`Options`]. The `removals` of a manifest stay removed, and its
+/// `lengths` are checked. `on_damage` is called before the repair removes the traces of the damage.
 ///
 /// # Errors
 ///
@@ -129,13 +129,13 @@ pub fn repair(
     place: &mut Place<'_>,
     verify: bool,
     now_ns: Option<i64>,
-    removals: &Removals,
+    (removals, lengths): (&Removals, &SealedSums),
     on_damage: &dyn Fn(&Recovered),
 ) -> Result<Repaired, RecoverError> {
     let options = Options { keys: place.keys, verify, now_ns };
     let purge = finish_interrupted_purge(place.fs, place.dir)?;
     let (fs, dir, name) = (place.fs, place.dir, recover::name(place.dir));
-    let read = || recover::stream_without(fs, dir, &name, options, removals);
+    let read = || recover::stream_without(fs, dir, &name, options, removals, lengths);
     let mut stream = read()?;
     sweep(place.fs, &stream)?;
     if stream.damage.is_empty() {

@@ -48,7 +48,7 @@ fn mend(fs: &CrashFs, keys: Option<&KeyRing>) -> Result<Repaired, RecoverError> 
     let mut rng = Rng::from_seed(9);
     let mut entropy = |buf: &mut [u8]| rng.fill(buf);
     let mut place = Place { fs, dir: Path::new(DIR), keys, entropy: &mut entropy };
-    repair(&mut place, true, None, &Removals::default(), &|_| ())
+    repair(&mut place, true, None, (&Removals::default(), &Default::default()), &|_| ())
 }
 
 fn open(fs: &CrashFs, keys: Option<&KeyRing>) -> Recovered {

@@ -40,16 +40,7 @@ pub fn whole(fs: &dyn Fs, path: &Path, content: &[u8], durable: bool) -> io::Res
     if durable {
         return fs.replace(path, content, 0);
     }
-    whole_through(fs, &path.with_added_extension("tmp"), path, content)
-}
-
-/// Like [`whole`] without `durable`, through the temporary file `aside`. Writers that can run at the same time
-/// each need their own, or one would rename the other's.
-///
-/// # Errors
-///
-/// The underlying I/O error. The file then has its old or its new content.
-pub fn whole_through(fs: &dyn Fs, aside: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
+    let aside = &path.with_added_extension("tmp");
     let mode = OpenMode { write: true, create: true, truncate: true, ..OpenMode::default() };
     let written = fs.open(aside, mode).and_then(|file| {
         file.write_at(content, 0)?;

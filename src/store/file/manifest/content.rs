@@ -17,9 +17,11 @@
 //! 9  uvarint length, name                    that consumer was lost in a cluster
 //! 10 uvarint length, name                    that report has ended
 //! 11 as 6                                    all lost messages, and others with unknown sequences
+//! 12 uvarint block; uvarint length, bytes    the checksums of lengths in that block (`lengths`)
 //! ```
 
 use super::super::index;
+use super::super::lengths::SealedSums;
 use super::super::state::{BlockState, Gaps};
 use crate::base::codec::{Cursor, put_bytes, put_uvarint, put_varint};
 use crate::base::sorted::{SortedMap, SortedSet};
@@ -115,6 +117,7 @@ pub(super) enum Change {
     AllRemoved(u32, SeqSet),
     /// Whether a consumer is reported as lost.
     LostConsumer(String, bool),
+    Lengths(u32, Box<[u8]>),
 }
 
 impl Change {
@@ -165,6 +168,10 @@ impl Change {
                 put(8, &[(*index).into()]);
                 seqs.encode(out);
             }
+            Self::Lengths(index, sums) => {
+                put(12, &[(*index).into()]);
+                put_bytes(out, sums);
+            }
         }
     }
 
@@ -212,6 +219,7 @@ impl Change {
                 Self::AllRemoved(index, seqs)
             }
             kind @ (9 | 10) => Self::LostConsumer(name(cursor)?, kind == 9),
+            12 => Self::Lengths(index(cursor)?, cursor.prefixed()?.into()),
             _ => return None,
         })
     }
@@ -240,6 +248,7 @@ pub(super) struct Content {
     pub lost_consumers: SortedSet<String>,
     /// See [`Removals`].
     pub removed: SortedMap<u32, SeqSet>,
+    pub lengths: SealedSums,
 }
 
 impl Content {
@@ -269,6 +278,7 @@ impl Content {
             Change::Block(index, block) => _ = self.blocks.insert(index, block),
             Change::NoBlock(index) => {
                 self.blocks.remove(&index);
+                self.lengths.remove(&index);
                 self.extent.last_block = self.extent.last_block.max(index);
             }
             Change::Consumer(name) => _ = self.consumers.insert(name),
@@ -282,6 +292,7 @@ impl Content {
             }
             Change::AllRemoved(index, seqs) if seqs.is_empty() => _ = self.removed.remove(&index),
             Change::AllRemoved(index, seqs) => _ = self.removed.insert(index, seqs),
+            Change::Lengths(index, sums) => _ = self.lengths.insert(index, sums),
         }
     }
 
@@ -300,6 +311,7 @@ impl Content {
         changes.extend(self.lost_consumers.iter().map(|it| Change::LostConsumer(it.clone(), true)));
         let removed = self.removed.iter();
         changes.extend(removed.map(|(index, seqs)| Change::AllRemoved(*index, seqs.clone())));
+        changes.extend(self.lengths.iter().map(|(index, it)| Change::Lengths(*index, it.clone())));
         frame(&changes)
     }
 }

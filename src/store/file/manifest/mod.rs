@@ -1,6 +1,7 @@
 //! A stream's *manifest* lists what must exist: its folder, its blocks with messages, and its consumers. It also
 //! has the last used sequence. Whatever is listed and missing was lost, not deleted. For an only copy it also has
-//! the [`Removals`], so that lost tombstones bring no message back.
+//! the [`Removals`], so that lost tombstones bring no message back. Between two writes of `lengths.db`, it keeps
+//! the checksums of lengths.
 //!
 //! Two rules keep a crash from looking like a loss:
 //!
@@ -18,6 +19,7 @@ pub use content::{Extent, ListedBlock, LostMessages, Removals};
 
 use super::files::{self, FileError};
 use super::hash::KeyedHash;
+use super::lengths::SealedSums;
 use super::state::Gaps;
 use super::{layout, replace};
 use crate::base::Env;
@@ -211,6 +213,29 @@ impl Manifest {
         state.staged.extend(changes.map(|change| (number, change)));
     }
 
+    /// The latest checksums of lengths.
+    pub(super) fn lengths(&self) -> SealedSums {
+        self.state.lock().content.lengths.clone()
+    }
+
+    /// Has the next [`Manifest::stage`] note these checksums of lengths.
+    pub(super) fn stage_lengths(&self, changed: Vec<(u32, Box<[u8]>)>) {
+        let state = &mut *self.state.lock();
+        let number = state.last_ticket + 1;
+        let changes = changed.into_iter().map(|(index, sums)| Change::Lengths(index, sums));
+        state.staged.extend(changes.map(|change| (number, change)));
+    }
+
+    /// Notes these checksums of lengths at once, behind the staged ones. Checksums of records that a power cut
+    /// takes do no harm, so they need not wait for a sync.
+    pub(super) fn list_lengths(&self, changed: Vec<(u32, Box<[u8]>)>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let staged = state.staged.extract_if(.., |(_, it)| matches!(it, Change::Lengths(..)));
+        let changed = changed.into_iter().map(|(index, sums)| Change::Lengths(index, sums));
+        let changes = staged.map(|(_, change)| change).chain(changed).collect();
+        self.write(&mut state, changes)
+    }
+
     /// Durably allows removed messages to be stored again.
     pub(super) fn release_removals(&self) -> io::Result<()> {
         let mut state = self.state.lock();
@@ -248,7 +273,9 @@ impl Manifest {
         state.last_ticket += 1;
         let (number, listed) = (state.last_ticket, &state.content.blocks);
         let is_spent = |index: &&u32| blocks.binary_search_by_key(*index, |it| it.0).is_err();
-        let spent = listed.keys().filter(is_spent).map(|index| Change::NoBlock(*index));
+        let only_summed = state.content.lengths.keys().filter(|it| !listed.contains_key(*it));
+        let spent = listed.keys().chain(only_summed).filter(is_spent);
+        let spent = spent.map(|index| Change::NoBlock(*index));
         let changed =
             blocks.iter().filter(|(index, len)| listed.get(index).is_none_or(|it| it.len != *len));
         let changed =
@@ -327,7 +354,7 @@ impl Manifest {
     /// Durably allows the sequences after `seq` to be used again.
     pub(super) fn release_seqs_after(&self, seq: u64) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.staged.clear();
+        state.staged.retain(|(_, change)| matches!(change, Change::Lengths(..)));
         let old = state.content.extent;
         let first_seq = old.first_seq.min(seq.saturating_add(1));
         let extent = Extent { first_seq, last_seq: old.last_seq.min(seq), ..old };

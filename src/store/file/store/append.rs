@@ -4,7 +4,6 @@
 use super::super::build::DELETED_MAX;
 use super::super::manifest::Ticket;
 use super::super::record::{EMPTY_LEN, RECORD_LEN_MAX, SEQ_MAX, message_len};
-use super::super::{layout, replace};
 use super::message_block::{MessageBlock, Stamp};
 use super::remove::Gone;
 use super::{FileStore, Folder};
@@ -18,12 +17,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 /// The store flushes on its own once this many bytes are buffered. The last message may exceed it.
 const PENDING_MAX: u64 = 512 * 1024;
-/// The least time between two syncs that write `lengths.db`.
-const LENGTHS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The files that must be synced to make all stored messages durable. Syncing them does not need
 /// the store.
@@ -37,8 +33,6 @@ pub struct SyncBatch {
     records: Option<(Redo, u64)>,
     /// What the manifest lists after the sync.
     listing: Option<Ticket>,
-    /// The path and content of `lengths.db`, which takes over from a log that has the same records.
-    lengths: Option<(Env, PathBuf, Vec<u8>)>,
 }
 
 /// What a [`SyncBatch`] has taken over from its store.
@@ -59,12 +53,6 @@ impl SyncBatch {
             dir.iter().try_for_each(|(env, dir)| self.folder.run(|| env.fs().sync_dir(dir)))
         });
         let listed = self.listing.filter(|_| synced.is_ok()).map_or(Ok(()), Ticket::commit);
-        if let Some((env, path, content)) = self.lengths.filter(|_| !self.folder.is_left()) {
-            // This runs outside the stream's lock, so a stop may write the same file meanwhile.
-            let aside = path.with_added_extension("sync.tmp");
-            // The messages are durable without the file, for which a full disk may have no room.
-            _ = self.folder.run(|| replace::whole_through(env.fs(), &aside, &path, &content));
-        }
         match &self.records {
             // The files are durable even if the log has failed.
             Some((redo, last)) if synced.is_ok() => _ = redo.trim(*last),
@@ -345,29 +333,12 @@ impl FileStore {
         if std::mem::take(&mut self.dir_unsynced) {
             unsynced.dir = Some((self.disk.env.clone(), self.disk.dir.clone()));
         }
-        let lengths = self.due_lengths();
         let unsynced = Arc::new(unsynced);
         (self.syncing, self.disk.unsynced_bytes) = (Arc::downgrade(&unsynced), 0);
         let (last_seq, durable) = (self.totals.last_seq, self.durable.clone());
         let records = self.redo().map(|redo| (redo.clone(), redo.begin_checkpoint()));
         let (folder, listing) = (self.folder.clone(), self.stage_manifest());
-        Ok(SyncBatch { unsynced, folder, last_seq, durable, records, listing, lengths })
-    }
-
-    /// `lengths.db`, if a log is about to drop records that it does not cover. A busy store syncs too often to write it each time.
-    fn due_lengths(&mut self) -> Option<(Env, PathBuf, Vec<u8>)> {
-        let has_log = self.disk.logged.is_some() || self.config.num_replicas > 1;
-        let (now, (written_at, covered)) = (self.disk.env.clock().now(), self.disk.saved_lengths);
-        let is_recent = written_at.is_some_and(|at| now.since(at) < LENGTHS_INTERVAL);
-        if !has_log
-            || self.disk.unsynced_bytes == 0 && written_at.is_none()
-            || covered == self.totals.last_seq
-            || is_recent
-        {
-            return None;
-        }
-        self.disk.saved_lengths = (Some(now), self.totals.last_seq);
-        Some((self.disk.env.clone(), self.dir.join(layout::LENGTHS), self.encoded_lengths()?))
+        Ok(SyncBatch { unsynced, folder, last_seq, durable, records, listing })
     }
 
     /// The bytes that were written since the last sync began.

@@ -7,8 +7,8 @@ use super::super::layout;
 use super::super::manifest::Manifest;
 use super::logged::Logged;
 use super::window::Window;
+use crate::base::Env;
 use crate::base::fs::{File, OpenMode};
-use crate::base::{Env, Mono};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -38,8 +38,9 @@ pub(super) struct Disk {
     pub has_removed: bool,
     /// The bytes that were written since the last sync began.
     pub unsynced_bytes: u64,
-    /// When a sync last wrote `lengths.db`, and the last sequence then.
-    pub saved_lengths: (Option<Mono>, u64),
+    /// Whether records have left the log, or a block has changed, without a sync that would save the checksums of
+    /// lengths.
+    pub are_lengths_due: bool,
     scratch: Vec<u8>,
 }
 
@@ -87,7 +88,7 @@ impl Disk {
             replaced: Vec::new(),
             has_removed: false,
             unsynced_bytes: 0,
-            saved_lengths: (None, 0),
+            are_lengths_due: false,
             scratch: Vec::new(),
         }
     }

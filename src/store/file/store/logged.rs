@@ -81,6 +81,7 @@ impl Disk {
 
     /// Durably drops the records of a block, or of all blocks. Call it before any change but an append.
     pub(super) fn drop_records(&mut self, of: Option<u32>) -> io::Result<()> {
+        self.are_lengths_due = true;
         let Some(Logged { redo, blocks, end, .. }) = &mut self.logged else { return Ok(()) };
         *end = None;
         let is_meant = |(block, _): &&(u32, u64)| of.is_none_or(|index| index == *block);

@@ -191,7 +191,9 @@ impl FileStore {
     /// Notes what a sync that begins now will make durable. All records must be flushed.
     pub(super) fn stage_manifest(&mut self) -> Option<Ticket> {
         let tombstoned = std::mem::take(&mut self.tombstoned);
+        let lengths = self.unsaved_lengths();
         let manifest = self.disk.manifest.as_ref()?;
+        manifest.stage_lengths(lengths);
         let is_clean = |index| self.block_numbered(index).is_none_or(|it| !it.may_have_removed());
         manifest.stage_removals(self.removals_by_block(&tombstoned), &is_clean);
         let extent = Extent {
@@ -231,6 +233,23 @@ impl FileStore {
         blocks
             .filter(is_durable)
             .try_for_each(|block| manifest.list_block(block.index, listed(block)))
+    }
+
+    /// Has the manifest note the checksums of lengths that have changed.
+    pub(super) fn list_lengths(&mut self) -> io::Result<()> {
+        let lengths = self.unsaved_lengths();
+        self.disk.manifest.as_ref().map_or(Ok(()), |manifest| manifest.list_lengths(lengths))
+    }
+
+    /// The checksums of lengths that have changed since the last call, sealed.
+    fn unsaved_lengths(&mut self) -> Vec<(u32, Box<[u8]>)> {
+        let mut changed = Vec::new();
+        for block in self.blocks.iter_mut().filter(|block| block.messages > 0) {
+            if std::mem::replace(&mut block.saved_lengths, block.lengths) != block.lengths {
+                changed.push((block.index, block.lengths));
+            }
+        }
+        changed.into_iter().map(|(index, it)| (index, self.sealed(it.encode()).into())).collect()
     }
 
     fn block_numbered(&self, index: u32) -> Option<&MessageBlock> {

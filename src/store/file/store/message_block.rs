@@ -63,7 +63,9 @@ pub(super) struct MessageBlock {
     tombstones: Option<u64>,
     /// The checksums for the lengths in its records, as far as they are known.
     pub lengths: LengthSums,
-    /// Whether the file was compared with them.
+    /// Those that the next start would find.
+    pub saved_lengths: LengthSums,
+    /// Whether the file was compared with its checksums.
     is_checked: bool,
     /// Known once that was done.
     pub parities: Option<Parities>,
@@ -135,6 +137,7 @@ impl MessageBlock {
             census: Census::default(),
             tombstones: None,
             lengths: LengthSums::default(),
+            saved_lengths: LengthSums::default(),
             is_checked: false,
             parities: None,
             sum: 0,

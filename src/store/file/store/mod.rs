@@ -225,6 +225,9 @@ impl FileStore {
             if !self.disk.replaced.is_empty() {
                 self.list_replaced()?;
             }
+            if std::mem::take(&mut self.disk.are_lengths_due) {
+                self.list_lengths()?;
+            }
             Ok(outcome)
         });
         let is_sound = !was_sound || written.is_err() || self.are_counts_sound();

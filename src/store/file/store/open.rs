@@ -6,13 +6,14 @@ use super::super::convert::{self, ConvertError, Converted, Converter};
 use super::super::crypt::KeyRing;
 use super::super::files::{self, FileError};
 use super::super::hash::KeyedHash;
+use super::super::layout;
+use super::super::lengths::LengthTable;
 use super::super::manifest::Manifest;
 use super::super::record::{Kind, Record};
 use super::super::recover::{self, IndexUse, RecoverError, Recovered};
 use super::super::repair::{self, Fix, Purge};
 use super::super::staged::Staged;
 use super::super::state::{BlockState, Gaps};
-use super::super::{layout, lengths};
 use super::FileStore;
 use super::disk::Disk;
 use super::limits;
@@ -259,7 +260,10 @@ impl FileStore {
         let short = short.unwrap_or_default();
         let removals = manifest.as_ref().filter(|_| !is_replicated).map(|it| it.removals());
         let (removals, verify) = (removals.unwrap_or_default(), !short.is_empty());
-        let mut repaired = repair::repair(&mut place, verify, Some(at_ns), &removals, on_damage)?;
+        let lengths = manifest.as_ref().map(|it| it.lengths()).unwrap_or_default();
+        let listed = (&removals, &lengths);
+        let mut repaired = repair::repair(&mut place, verify, Some(at_ns), listed, on_damage)?;
+        let lengths = repaired.stream.lengths(env.fs())?;
         let mut shortfall = Shortfall::default();
         if let Some(manifest) = &manifest {
             let found = &mut repaired.stream;
@@ -335,7 +339,7 @@ impl FileStore {
             config,
         };
         // A sound index was written after everything was durable.
-        store.take_blocks(blocks, index != IndexUse::Sound)?;
+        store.take_blocks(blocks, &lengths, index != IndexUse::Sound)?;
         store.resume_sweeps(now_ns);
         store.recover_derived(now_ns)?;
         store.recover_ids(now_ns)?;
@@ -374,10 +378,14 @@ impl FileStore {
 
     /// Takes over the recovered blocks, and also empty ones that recovery left out, because their
     /// tombstones may be needed.
-    fn take_blocks(&mut self, recovered: Vec<BlockState>, unsynced: bool) -> Result<(), OpenError> {
+    fn take_blocks(
+        &mut self,
+        recovered: Vec<BlockState>,
+        lengths: &LengthTable,
+        unsynced: bool,
+    ) -> Result<(), OpenError> {
         let present = recover::blocks(&recover::list(self.disk.env.fs(), &self.disk.dir)?);
         let mut recovered = recovered.into_iter().peekable();
-        let lengths = lengths::read(self.disk.env.fs(), &self.dir, self.key.as_ref())?;
         let mut last = (0, 0);
         for index in present {
             while recovered.peek().is_some_and(|state| state.index < index) {
@@ -403,6 +411,7 @@ impl FileStore {
             let mut block = MessageBlock::recovered(&self.disk, &state, written, packed);
             block.unsynced = unsynced;
             block.lengths = lengths.get(&index).copied().unwrap_or_default();
+            block.saved_lengths = block.lengths;
             self.blocks.push_back(block);
         }
         if let Some(block) = self.blocks.back_mut() {
