@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// The subscription for all responses.
 const RESPONSES: u64 = 0;
+/// The error of a get that finds nothing.
+pub const NO_MESSAGE: u64 = 10037;
 
 /// Why a request to JetStream did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,6 +155,9 @@ impl Client {
         self.publish(subject, &reply, headers, body).await;
         while let Some(response) = self.next(RESPONSES, deadline).await {
             match response.subject == reply {
+                true if response.headers.starts_with("NATS/1.0 404") => {
+                    return Err(Refusal::Error(NO_MESSAGE, response.headers));
+                }
                 true if response.is_status() => {
                     self.sim.sleep(TICK).await;
                     return Err(Refusal::Unsent);

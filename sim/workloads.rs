@@ -1,6 +1,6 @@
 //! The clients of a family: publishers, a worker that fetches and acks, and a reader.
 
-use crate::client::{Client, Refusal};
+use crate::client::{Client, NO_MESSAGE, Refusal};
 use crate::context::{Checked, Phase, SECOND, Sim};
 use crate::ensure;
 use crate::family::{CONSUMER, Family, Stream};
@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use std::rc::Rc;
 use std::time::Duration;
 
-const NO_MESSAGE: u64 = 10037;
 const CONSUMER_NOT_FOUND: u64 = 10014;
 const CONSUMER_EXISTS: u64 = 10148;
 
@@ -92,8 +91,7 @@ impl User {
         };
         let headers = match expected {
             Some(seq) => format!("Nats-Expected-Last-Subject-Sequence: {seq}\r\n"),
-            // A cut link holds a copy for a former leader, which may lead again when that arrives.
-            None if tries > 1 || self.sim.world.has_cuts() => format!("Nats-Msg-Id: {id}\r\n"),
+            None if tries > 1 => format!("Nats-Msg-Id: {id}\r\n"),
             None => String::new(),
         };
         let (subject, mut answer) = (family.subject(id % KEYS), Err(Refusal::Unsent));
@@ -123,9 +121,8 @@ impl User {
         let (subject, body) =
             (format!("$JS.API.STREAM.MSG.GET.{}", stream.name), request.to_string());
         let epoch = self.family.ledger.borrow().epoch;
-        let headers = "Nats-Read: linearizable\r\n";
         let message =
-            match self.client.request_json(&subject, headers, body.as_bytes(), 3 * SECOND).await {
+            match self.client.request_json(&subject, "", body.as_bytes(), 3 * SECOND).await {
                 _ if !self.family.counts(epoch) => return Ok(Err(Refusal::Unsent)),
                 Ok(mut response) => response["message"].take(),
                 Err(Refusal::Error(NO_MESSAGE, _)) => return Ok(Ok(None)),
@@ -148,6 +145,7 @@ impl User {
         let message = match self.client.request(&to, "", b"", 3 * SECOND).await {
             _ if !self.family.counts(epoch) => return Ok(Err(Refusal::Unsent)),
             Ok(message) => message,
+            Err(Refusal::Error(NO_MESSAGE, _)) => return Ok(Ok(None)),
             Err(refusal) => return Ok(Err(refusal)),
         };
         let seq = message.headers.lines().find_map(|it| it.strip_prefix("Nats-Sequence: "));

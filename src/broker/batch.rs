@@ -198,6 +198,9 @@ pub struct Publisher<'a> {
     pub origin: &'a [u8],
     /// The time that the whole batch uses.
     pub now: Mono,
+    /// A time after which the messages were sent: for those of a route, when the last PING left whose PONG came
+    /// before them. Other messages count as sent when they arrive.
+    pub sent_after: Mono,
 }
 
 impl Publisher<'_> {

@@ -258,6 +258,8 @@ pub trait Owner: Send + Sync {
     fn round_trip(&self) -> Option<oneshot::Receiver<()>> {
         None
     }
+    /// Sends a PING on a route, unless one was sent since `time`; see [`super::fence`].
+    fn ping_since(&self, _time: Mono) {}
     /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false

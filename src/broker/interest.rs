@@ -17,7 +17,6 @@ use crate::wire::line::{Arg, Link};
 use crate::wire::subject::LOOP_DETECTION;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use tokio::sync::oneshot;
 
 /// On routes, the origin of interest from leaf nodes that belong to no cluster.
 pub const NO_CLUSTER: &[u8] = b"_";
@@ -79,8 +78,8 @@ pub trait Announcer: Send + Sync {
         Vec::new()
     }
 
-    /// Starts a [round trip](super::endpoint::Owner::round_trip) on each route of an account.
-    fn round_trips(&self, _account: &str) -> Vec<oneshot::Receiver<()>> {
+    /// The routes of one account.
+    fn routes_of(&self, _account: &str) -> Vec<Arc<Endpoint>> {
         Vec::new()
     }
 }
@@ -330,11 +329,11 @@ impl Interest {
         self.announcer.upgrade().map(|announcer| announcer.routes()).unwrap_or_default()
     }
 
-    /// See [`Announcer::round_trips`].
-    pub(super) fn round_trips(&self) -> Vec<oneshot::Receiver<()>> {
+    /// See [`Announcer::routes_of`].
+    pub(super) fn own_routes(&self) -> Vec<Arc<Endpoint>> {
         self.announcer
             .upgrade()
-            .map(|announcer| announcer.round_trips(&self.account))
+            .map(|announcer| announcer.routes_of(&self.account))
             .unwrap_or_default()
     }
 

@@ -44,6 +44,7 @@ pub mod compression;
 mod delivery;
 pub mod endpoint;
 mod family;
+pub mod fence;
 mod format;
 pub mod hash;
 pub(crate) mod holds;

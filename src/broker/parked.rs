@@ -10,6 +10,7 @@ use super::links::Passed;
 use super::{
     Account, Arrival, Endpoint, Hub, Kind, Line, Posts, Service, Subscription, Trace, Work,
 };
+use crate::base::Mono;
 use crate::base::disk::DiskUse;
 use crate::base::limits::{INPUT_PER_FLUSH, PARKED_AHEAD, PARKED_BYTES_MAX};
 use crate::base::lock::{Mutex, Rank};
@@ -49,6 +50,7 @@ struct Parcel {
     relayed: Passed,
     importers: Importers,
     origin: Vec<u8>,
+    sent_after: Mono,
     /// Its report waits for the receiver.
     trace: Option<(watch::Receiver<()>, Arc<Trace>)>,
     bytes: usize,
@@ -101,6 +103,7 @@ impl Parcel {
             relayed: relayed.into(),
             importers,
             origin: by.origin.to_vec(),
+            sent_after: by.sent_after,
             trace: posts.trace().map(|trace| (trace.parked.subscribe(), trace)),
             bytes,
             _held: held,
@@ -128,8 +131,16 @@ impl Parcel {
             relayed,
             importers: *importers,
         };
-        let now = hub.env.clock().now();
-        let by = Publisher { hub, endpoint: &self.by, posted: self.posted, scope, origin, now };
+        let (now, sent_after) = (hub.env.clock().now(), self.sent_after);
+        let by = Publisher {
+            hub,
+            endpoint: &self.by,
+            posted: self.posted,
+            scope,
+            origin,
+            now,
+            sent_after,
+        };
         posts.trace = self.trace.as_ref().map(|(_, trace)| trace.clone());
         service.take(&arrivals, &by, posts);
         posts.trace = None;

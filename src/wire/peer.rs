@@ -92,6 +92,8 @@ pub enum Op<'a> {
     Ping,
     /// `PONG`.
     Pong,
+    /// [`PROGRESS`].
+    Progress,
     /// `+OK`.
     Ok,
 }
@@ -164,6 +166,7 @@ pub fn parse<'a>(buf: &'a [u8], names: Names) -> Step<'a> {
         b"A+" => Op::Account { wanted: true, name: args },
         b"A-" => Op::Account { wanted: false, name: args },
         b"PING" => Op::Ping,
+        b"PONG" if args == b"unasked" => Op::Progress,
         b"PONG" => Op::Pong,
         b"INFO" => Op::Info(args),
         b"CONNECT" => Op::Connect(args),
@@ -173,6 +176,10 @@ pub fn parse<'a>(buf: &'a [u8], names: Names) -> Step<'a> {
     };
     Step::Op(op, end + 1)
 }
+
+/// Tells a peer that its output is being read, and answers no PING. Upstream's servers take it for a PONG, since
+/// they ignore the rest of that line.
+pub const PROGRESS: &[u8] = b"PONG unasked\r\n";
 
 fn snippet(line: &[u8]) -> String {
     quote(&line[..line.len().min(SNIPPET)])

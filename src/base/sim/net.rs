@@ -84,11 +84,6 @@ impl World {
         self.0.net.lock().detours.insert(host.index(), nanos(time));
     }
 
-    /// Whether any link is cut.
-    pub fn has_cuts(&self) -> bool {
-        !self.0.net.lock().cuts.is_empty()
-    }
-
     /// Mends the links from and to a host.
     pub fn heal(&self, host: &Host) {
         let mut net = self.0.net.lock();

@@ -206,7 +206,15 @@ impl Batch {
                 importers: *importers,
             };
             let origin = came_by.as_ref().map_or(&[][..], |link| link.origin());
-            let by = Publisher { hub, endpoint: poster, posted: true, scope, origin, now };
+            let by = Publisher {
+                hub,
+                endpoint: poster,
+                posted: true,
+                scope,
+                origin,
+                now,
+                sent_after: now,
+            };
             let mut last: &[u8] = &[];
             for item in items {
                 if !origin.is_empty() {

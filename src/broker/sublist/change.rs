@@ -8,7 +8,7 @@ use super::{Index, InvalidSubject, Sublist};
 use crate::base::limits;
 use crate::base::long_step;
 use crate::base::tasks::TaskScope;
-use crate::broker::endpoint::flag;
+use crate::broker::endpoint::{Endpoint, flag};
 use crate::broker::interest::weight;
 use crate::broker::kind::Kind;
 use crate::broker::sub::Subscription;
@@ -147,10 +147,16 @@ impl Sublist {
         counted.into_iter().for_each(|(interest, key)| interest.announce(std::iter::once(key)));
     }
 
+    /// The routes that carry this account's messages.
+    pub(in crate::broker) fn routes(&self) -> Vec<Arc<Endpoint>> {
+        self.interests().iter().flat_map(|it| it.own_routes()).collect()
+    }
+
     /// Completes when the servers of the cluster know the current interest, and what they sent before
     /// has arrived. The caller needs a timeout.
     pub async fn flush_routes(&self) {
-        let pongs: Vec<_> = self.interests().iter().flat_map(|it| it.round_trips()).collect();
+        let pongs: Vec<_> =
+            self.routes().iter().filter_map(|it| it.owner()?.round_trip()).collect();
         for pong in pongs {
             // A route that has closed brings nothing more.
             let _ = pong.await;

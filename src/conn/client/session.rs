@@ -77,6 +77,7 @@ impl Caller {
             },
             origin: &[],
             now,
+            sent_after: now,
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::broker::CloseReason;
 use crate::config::cluster::CompressionOptions;
 use crate::conn::compression;
 use crate::conn::throttle::Throttle;
+use crate::wire::peer::PROGRESS;
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
@@ -16,15 +17,13 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub(in crate::conn) struct Pulse {
     pub rtt: Duration,
-    ping_sent: Option<Mono>,
     /// PINGs since the peer last showed that it reads.
     pings_out: i64,
-    /// PINGs that were sent.
-    pings: u64,
-    /// Their PONGs. Further ones say nothing about the round trip time; see [`ReadProgress`].
-    pongs: u64,
-    /// Who waits for which PONG.
-    waiting: VecDeque<(u64, oneshot::Sender<()>)>,
+    /// The PINGs without a PONG: when each was sent, and who waits for it.
+    unanswered: VecDeque<(Mono, Option<oneshot::Sender<()>>)>,
+    /// When the last PING was sent that has its PONG. A connection keeps its order, so the peer has sent
+    /// all further input after this time.
+    pub(super) sent_after: Mono,
     /// When input last arrived.
     pub last_in: Mono,
     /// Whether the reader is still handling that input.
@@ -37,11 +36,9 @@ impl Pulse {
     pub(in crate::conn) fn new(now: Mono) -> Self {
         Self {
             rtt: Duration::ZERO,
-            ping_sent: None,
             pings_out: 0,
-            pings: 0,
-            pongs: 0,
-            waiting: VecDeque::new(),
+            unanswered: VecDeque::new(),
+            sent_after: now,
             last_in: now,
             is_handling: false,
             throttle: None,
@@ -78,7 +75,7 @@ impl ReadProgress {
         }
         connection.pulse().pings_out = 0;
         if std::mem::replace(self, Self { bytes: 0, since: now }).bytes < Self::SLOW_BYTES {
-            connection.send(b"PONG\r\n");
+            connection.send(PROGRESS);
         }
     }
 
@@ -88,8 +85,18 @@ impl ReadProgress {
         if pulse.is_handling && (Self::INTERVAL..Self::STUCK).contains(&now.since(pulse.last_in)) {
             pulse.pings_out = 0;
             drop(pulse);
-            connection.send(b"PONG\r\n");
+            connection.send(PROGRESS);
         }
+    }
+}
+
+impl Connection {
+    /// Notes that the peer reads this server's output.
+    pub(super) fn note_peer_reads(&self) {
+        if !self.endpoint.kind.is_leaf_link() {
+            self.endpoint.out.note_peer_reads();
+        }
+        self.pulse().pings_out = 0;
     }
 }
 
@@ -115,8 +122,7 @@ pub(in crate::conn) trait Pulsing:
         {
             let mut pulse = self.pulse();
             pulse.pings_out += 1;
-            pulse.pings += u64::from(may_ping);
-            pulse.ping_sent = Some(now);
+            pulse.unanswered.extend(may_ping.then_some((now, None)));
         }
         if !may_ping {
             return;
@@ -127,34 +133,32 @@ pub(in crate::conn) trait Pulsing:
     /// Sends a PING that does not count towards a stale connection. The result completes with its PONG.
     fn request_pong(&self) -> oneshot::Receiver<()> {
         let (now, (waiter, pong)) = (self.ctx.hub.env.clock().now(), oneshot::channel());
-        {
-            let pulse = &mut *self.pulse();
-            pulse.pings += 1;
-            pulse.ping_sent = Some(now);
-            pulse.waiting.push_back((pulse.pings, waiter));
-        }
+        self.pulse().unanswered.push_back((now, Some(waiter)));
         self.send(b"PING\r\n");
         pong
     }
 
+    /// Sends such a PING, unless one was sent since `time`.
+    fn ping_since(&self, time: Mono) {
+        let pulse = self.pulse();
+        let last = pulse.unanswered.back().map_or(pulse.sent_after, |(sent, _)| *sent);
+        drop(pulse);
+        if last < time && self.may_ping() {
+            drop(self.request_pong());
+        }
+    }
+
     /// Handles a PONG.
     fn pong(&self) {
-        if !self.endpoint.kind.is_leaf_link() {
-            self.endpoint.out.note_peer_reads();
-        }
+        self.note_peer_reads();
         let now = self.ctx.hub.env.clock().now();
         let rtt = {
             let mut pulse = self.pulse();
-            pulse.pings_out = 0;
-            let is_asked = pulse.pongs < pulse.pings;
-            pulse.pongs += u64::from(is_asked);
-            let pongs = pulse.pongs;
-            if let Some((_, waiter)) = pulse.waiting.pop_front_if(|(at, _)| *at <= pongs) {
-                // The waiter may have given up.
-                let _ = waiter.send(());
-            }
-            if let Some(sent) = pulse.ping_sent.filter(|_| is_asked) {
+            if let Some((sent, waiter)) = pulse.unanswered.pop_front() {
+                pulse.sent_after = pulse.sent_after.max(sent);
                 pulse.rtt = now.since(sent).max(Duration::from_nanos(1));
+                // The waiter may have given up.
+                waiter.into_iter().for_each(|waiter| _ = waiter.send(()));
             }
             pulse.rtt
         };

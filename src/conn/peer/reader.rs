@@ -90,6 +90,8 @@ struct Source {
     account: Arc<Account>,
     /// The leaf node cluster that published the messages; otherwise empty.
     origin: Vec<u8>,
+    /// See [`Publisher::sent_after`].
+    sent_after: Mono,
     progress: ReadProgress,
 }
 
@@ -162,8 +164,13 @@ impl Connection {
 impl Reader {
     /// A reader that begins in `account`, with `input` that was read already.
     pub(in crate::conn) fn new(from: Kind, account: Arc<Account>, input: Vec<u8>) -> Self {
-        let source =
-            Source { from, account, origin: Vec::new(), progress: ReadProgress::default() };
+        let source = Source {
+            from,
+            account,
+            origin: Vec::new(),
+            sent_after: Mono(0),
+            progress: ReadProgress::default(),
+        };
         Self { input: Input::after(input), source, accounts: Named::default(), key: Vec::new() }
     }
 
@@ -270,6 +277,7 @@ impl Source {
             scope,
             origin: &self.origin,
             now,
+            sent_after: if self.from == Kind::Route { self.sent_after } else { now },
         }
     }
 }
@@ -280,6 +288,7 @@ impl Read<'_> {
         let throttle = {
             let mut pulse = connection.pulse();
             (pulse.last_in, pulse.is_handling) = (self.now, true);
+            self.source.sent_after = pulse.sent_after;
             pulse.throttle.clone()
         };
         let mut pause = None;
@@ -335,7 +344,11 @@ impl Read<'_> {
             if traces {
                 connection.trace_received(&op, rest);
             }
-            event = dialect.operation(&mut self, op);
+            match op {
+                Op::Progress if rules.registered => connection.note_peer_reads(),
+                Op::Progress => event = dialect.operation(&mut self, Op::Pong),
+                op => event = dialect.operation(&mut self, op),
+            }
             self.at += len;
             let is_full = self.batch.is_full();
             if is_full || self.at - flushed >= INPUT_PER_FLUSH {
@@ -479,6 +492,13 @@ impl Read<'_> {
     /// Answers a PING, after the deliveries that came before it.
     pub(in crate::conn) fn answer_ping(&mut self) {
         self.batch.control(&self.connection.endpoint, b"PONG\r\n");
+    }
+
+    /// Has `answered` handle a PONG. Its round trip ends after the messages before it, and before all others.
+    pub(in crate::conn) fn take_pong(&mut self, answered: impl FnOnce()) {
+        self.flush();
+        answered();
+        self.source.sent_after = self.connection.pulse().sent_after;
     }
 
     /// Refuses an operation that the dialect does not have.

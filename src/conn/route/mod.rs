@@ -44,6 +44,7 @@ use super::compression::Mode;
 use super::context::Context;
 use super::peer::Connection;
 use crate::auth::permissions::Checker;
+use crate::base::Mono;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::endpoint::Owner;
 use crate::broker::{Account, CloseReason, Endpoint, Subscription};
@@ -184,6 +185,10 @@ impl Owner for Route {
 
     fn round_trip(&self) -> Option<oneshot::Receiver<()>> {
         self.may_ping().then(|| self.request_pong())
+    }
+
+    fn ping_since(&self, time: Mono) {
+        Pulsing::ping_since(self, time);
     }
 
     fn slow_consumer(&self) {}

@@ -141,11 +141,7 @@ impl Dialect for Session<'_> {
             }
             Op::Info(json) if !route.awaits_connect() => return Some(Event::Info(json.to_vec())),
             Op::Ping => read.answer_ping(),
-            Op::Pong => {
-                // A round trip ends after the messages before its PONG.
-                read.flush();
-                route.answered();
-            }
+            Op::Pong => read.take_pong(|| route.answered()),
             Op::Err(text) => {
                 route.log_error(&format!("Route Error {}", String::from_utf8_lossy(text)));
                 return Some(Event::Close(CloseReason::ParseError));

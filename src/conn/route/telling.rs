@@ -5,7 +5,6 @@ use crate::broker::Endpoint;
 use crate::broker::interest::{Announcer, NO_CLUSTER, Wish};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 
 /// The routes to which interest is announced.
 #[derive(Debug, Default)]
@@ -136,10 +135,10 @@ impl Announcer for Audience {
         self.links.load().iter().map(|link| link.endpoint.clone()).collect()
     }
 
-    fn round_trips(&self, account: &str) -> Vec<oneshot::Receiver<()>> {
+    fn routes_of(&self, account: &str) -> Vec<Arc<Endpoint>> {
         let links = self.links.load();
         let links = links.iter().filter(|link| link.carries(account));
-        links.filter_map(|link| link.endpoint.owner()?.round_trip()).collect()
+        links.map(|link| link.endpoint.clone()).collect()
     }
 }
 

@@ -7,6 +7,7 @@ use crate::base::share::ThreadShare;
 use crate::base::sorted::SortedMap;
 use crate::base::tally::Tally;
 use crate::base::tasks::TaskScope;
+use crate::broker::fence::Fence;
 use crate::broker::{Account, Hears, Hub, Requester, service};
 use crate::config::feature_flags::Features;
 use crate::config::jetstream::JetStreamOptions;
@@ -147,6 +148,12 @@ impl Context {
     /// This server's Raft peer id.
     pub fn peer_id(&self) -> PeerId {
         PeerId::of_server(&self.identity.name)
+    }
+
+    /// Has a group's `fence` admit the requests that are sent from now on, unless it is open already.
+    pub(in crate::jetstream) fn open_fence(&self, fence: &Fence) {
+        fence.open(self.hub.env.clock().now());
+        self.system.iter().for_each(|system| fence.ping_routes(system));
     }
 
     /// The name of this server's cluster, which a reload may change; empty if it has none.

@@ -60,6 +60,8 @@ pub struct Request {
     pub hold: Option<Guard>,
     /// When it entered its lane.
     pub queued: Option<Mono>,
+    /// See [`Publisher::sent_after`].
+    pub sent_after: Mono,
 }
 
 /// Identifies a request on all servers: the unique reply subject that its import has given it,
@@ -105,6 +107,7 @@ impl Request {
             is_recalled: false,
             hold: None,
             queued: None,
+            sent_after: by.sent_after,
         }
     }
 

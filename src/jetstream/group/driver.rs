@@ -7,6 +7,7 @@ use super::{ApplyResult, Event, Group, GroupSetup, Halt, Node, Owner};
 use super::{ReplicaLifecycle, ReplicaState, Transition};
 use crate::base::changes::Changes;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::broker::fence::Fence;
 use crate::broker::{Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::common::questions::Question;
 use crate::jetstream::context::Context;
@@ -56,6 +57,9 @@ pub struct Driver<A> {
     pub(in crate::jetstream) assignment: ArcSwap<A>,
     pub(in crate::jetstream) lifecycle: ReplicaLifecycle,
     pub(in crate::jetstream) endpoint: Arc<Endpoint>,
+    /// Keeps out the requests and messages that an earlier leader may have carried out, also one of a deleted
+    /// stream or consumer of this name.
+    pub(in crate::jetstream) fence: Fence,
     node: Weak<Node>,
     role: Mutex<Vec<Deferred<A>>>,
     /// For the requests of other servers, in the system account.
@@ -73,7 +77,10 @@ impl<A: Assignment> Driver<A> {
         is_asked: bool,
     ) -> Self {
         let (ctx, created) = (&node.ctx, Deferred { assignment: assignment.clone(), is_new: true });
+        let fence = Fence::closed();
+        ctx.open_fence(&fence);
         Self {
+            fence,
             ctx: ctx.clone(),
             assignment: ArcSwap::new(assignment.clone()),
             lifecycle: ReplicaLifecycle::new(&ctx.hub, label, replica.clone()),
@@ -179,6 +186,9 @@ impl<A: Assignment> Driver<A> {
         let (before, wanted) = (self.assignment.swap(assignment.clone()), assignment.group());
         let stays = before.group().name == wanted.name
             && self.lifecycle.is_replicated() == wanted.is_replicated();
+        if !stays {
+            self.ctx.open_fence(&self.fence);
+        }
         self.group().filter(|_| stays).inspect(|group| group.set_assigned(wanted.staying()));
         Ok(stays)
     }
@@ -280,6 +290,10 @@ pub(in crate::jetstream) trait Replicated:
                 ApplyResult::Done
             }
             Event::Leader { leader, leading, term } => {
+                // Not only at the election, so that the requests which wait for that are admitted.
+                if leader.is_none_or(|leader| leader == self.ctx.peer_id()) {
+                    self.ctx.open_fence(&self.fence);
+                }
                 let own = group.clone();
                 group.finish_in_task(async move {
                     if leading && !self.accepts_lead(&asset, &own, term).await {
@@ -314,6 +328,7 @@ pub(in crate::jetstream) trait Replicated:
         let is_elected = leader == Some(self.ctx.peer_id());
         let has_other_leader = leader.is_some() && !is_elected;
         if has_other_leader {
+            self.fence.close();
             // The new leader responds to these requests, unless it saw them before a hand-over.
             let deferred = std::mem::take(&mut *role);
             if group.note_successor() {

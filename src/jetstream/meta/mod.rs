@@ -29,6 +29,7 @@ use crate::base::limits::REPORT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
+use crate::broker::fence::Fence;
 use crate::broker::{Arrival, Endpoint, Posts, Service, service};
 use crate::jetstream::assets::accounts::EnabledAccounts;
 use crate::jetstream::assets::{Accounts, Assets, CONFIRMATION_TIMEOUT, ELECTION_GRACE, TICK};
@@ -92,6 +93,8 @@ pub struct Cluster {
     failed_creations: Mutex<results::FailedCreations>,
     /// The names of the members, as they were saved last.
     names: ArcSwap<Vec<String>>,
+    /// Keeps out the requests that an earlier meta leader may have carried out.
+    pub fence: Fence,
     endpoint: Arc<Endpoint>,
 }
 
@@ -111,6 +114,7 @@ impl Cluster {
             reports: ThreadShare::new(&ctx.tasks, REPORT_THREADS_MAX),
             failed_creations: Mutex::new(Rank::Leaf, results::FailedCreations::new()),
             names: ArcSwap::default(),
+            fence: Fence::default(),
             endpoint: service::endpoint(&ctx.hub, me.clone()),
         })
     }

@@ -31,7 +31,13 @@ impl Cluster {
                     self.apply(entry).await?;
                 }
             }
-            Event::Leader { leader, leading, term } => self.on_leader_change(leader, leading, term),
+            Event::Leader { leader, leading, term } => {
+                match leader.is_some_and(|leader| leader != self.node.id) {
+                    true => self.fence.close(),
+                    false => self.ctx.open_fence(&self.fence),
+                }
+                self.on_leader_change(leader, leading, term);
+            }
             Event::LeaderAt(last) => {
                 let applied = {
                     let mut meta = self.node.meta.lock();

@@ -111,7 +111,8 @@ impl ClusterApi {
     /// Handles a request of the system account.
     pub(super) fn take_control(self: &Arc<Self>, control: Control, request: Request) {
         // Without a leader, each server can lower its quorum.
-        if !self.node.is_meta_leader() && !matches!(control, Control::Rescue) {
+        let leads = self.node.is_meta_leader() && self.meta.fence.admits(request.sent_after);
+        if !leads && !matches!(control, Control::Rescue) {
             return;
         }
         // Of two removals, the first is to begin and the second to be refused.

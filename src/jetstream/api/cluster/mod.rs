@@ -11,8 +11,8 @@
 //! | `control.rs` | operator requests from the system account |
 //!
 //! Every account imports these requests from the system account; on a server without JetStream, the
-//! whole API. A leader that hands over begins no change. No server runs a request that it has seen
-//! in the meta log, so a copy that comes late changes nothing.
+//! whole API. A leader that hands over begins no change. The next one begins none that may have been
+//! sent before its election (`broker::fence`), so a copy that comes late changes nothing.
 
 pub(super) mod consumers;
 mod control;

@@ -13,7 +13,7 @@ use super::responder::is_info;
 use crate::base::sorted::SortedMap;
 use crate::base::{Mono, json};
 use crate::jetstream::api::replay::letters_stream;
-use crate::jetstream::api::{AGAIN, Call, Outcome, Place, Role, Route, respond, resume};
+use crate::jetstream::api::{AGAIN, Call, MSG_GET, Outcome, Place, Role, Route, respond, resume};
 use crate::jetstream::common::request::{ApiLane, Request, request_id};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::group::Group;
@@ -116,10 +116,18 @@ impl ClusterApi {
         route: &Route,
         lane: ApiLane,
     ) -> Result<Role, Outcome> {
-        // A cut link can bring a copy after the last leader has carried the request out. A deletion
-        // would then hit the successor of its stream.
+        // The fence does not reach behind gateways, and the meta leader moves between clusters. A late
+        // deletion would hit the successor of its stream.
         let hash = request_id(&call.request.reply).map(|id| self.ctx.hub.seed.hash(id.as_bytes()));
-        let role = self.role(call, route.place);
+        // A reminder says that the last leader has not carried the request out.
+        let may_be_done =
+            lane == ApiLane::Change && route.kind != MSG_GET && !call.request.is_recalled;
+        let role = match self.role(call, route.place) {
+            Ok(_) | Err(Outcome::Again) if may_be_done && self.is_fenced_off(call, route.place) => {
+                Err(Outcome::Silence)
+            }
+            role => role,
+        };
         let is_done = |hash| self.node.meta.lock().has_request(hash);
         if role.is_ok() && lane == ApiLane::Change && hash.is_some_and(is_done) {
             return Err(Outcome::Silence);

@@ -1,6 +1,7 @@
 //! Picks the server that handles a request. Every server gets it, and decides for itself.
 
 use super::ClusterApi;
+use crate::broker::fence::Fence;
 use crate::jetstream::api::consumers::read_creation;
 use crate::jetstream::api::replay::letters_stream;
 use crate::jetstream::api::{Call, Outcome, PREFIX, Place, Role, topic};
@@ -54,6 +55,24 @@ impl ClusterApi {
                 Err(_) => self.meta_role(),
             },
         }
+    }
+
+    /// Whether a request may have been sent while another server was the one to handle it.
+    pub(super) fn is_fenced_off(&self, call: &Call<'_>, place: Place) -> bool {
+        let refuses = |fence: &Fence| !fence.admits(call.request.sent_after);
+        let stream = |name: &str| call.account.stream(name).ok();
+        let of_stream = |name: &str| Some(refuses(&stream(name)?.replica()?.fence));
+        let verdict = match place {
+            // A mirror or source gives each of its consumers a new name.
+            Place::MetaOrOrigin if self.origin(call).is_some() => None,
+            Place::Meta | Place::MetaOrOrigin => Some(refuses(&self.meta.fence)),
+            Place::Stream(at) => of_stream(&call.name(at)),
+            Place::Consumer(at) => stream(&call.name(at))
+                .and_then(|it| it.consumer(&call.name(at + 1)).ok()?.replica())
+                .map(|replica| refuses(&replica.fence)),
+            Place::Letters => letters_stream(call).ok().and_then(|it| of_stream(&it.name)),
+        };
+        verdict == Some(true)
     }
 
     /// Identifies the stream of a change that has to wait. Not during an election of the meta leader,

@@ -30,6 +30,9 @@ impl Service for Stream {
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        if self.is_fenced_off(by) {
+            return;
+        }
         let own = self.account.upgrade().filter(|own| own.account.id != by.scope.account.id);
         let imported = own.map(|own| own.account.as_imported(arrivals, by.scope.account));
         let arrivals = imported.as_deref().unwrap_or(arrivals);
@@ -62,6 +65,14 @@ impl Stream {
             Some(_) => self.files_use,
             None => self.group().map_or(DiskUse::Never, |group| group.disk_use),
         }
+    }
+
+    /// Whether an earlier leader may have stored the messages.
+    fn is_fenced_off(&self, by: &Publisher<'_>) -> bool {
+        let replica = self.replica.load();
+        let behind = replica.as_ref().filter(|it| !it.fence.admits(by.sent_after) && it.leads());
+        // The route may have got this account after the election, or carry the exporter of an import.
+        behind.inspect(|replica| replica.fence.ping(by.endpoint)).is_some()
     }
 
     /// The messages under the subjects to store them by, if one is a consumer's delivery. That keeps

@@ -296,6 +296,8 @@ impl Replica {
             self.propose_snapshot(group, term);
         }
         self.begin_admitting(stream, term);
+        // The PINGs go before the subscriptions, so that each message which those draw follows a PONG.
+        self.fence.ping_routes(&account.account);
         // Subscribe first: a client that learns of the leader may publish at once. Its messages
         // wait until the shared state is in the log before them.
         stream.subscribe(&stream.config().subjects);
