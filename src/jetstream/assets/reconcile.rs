@@ -493,8 +493,7 @@ impl Assets {
 
     /// Whether this server responds to the deletion of an asset that does not run here.
     fn responds_for_absent(&self, group: &RaftGroup) -> bool {
-        group.has(self.node.id)
-            || self.node.is_meta_leader() && self.node.peers().all_offline(&group.peers)
+        group.has(self.node.id) || self.node.is_meta_leader() && self.node.is_without_server(group)
     }
 
     fn remove_stream(&self, account: &Arc<JsAccount>, gone: &StreamAssignment) {

@@ -50,6 +50,14 @@ impl Node {
         self.lifecycle() == Lifecycle::Live
     }
 
+    /// Whether no server can answer for a stream or consumer: each of its peers is down, or was removed.
+    pub fn is_without_server(&self, group: &RaftGroup) -> bool {
+        let peers = self.peers();
+        let is_removed = |id| self.meta_group().is_some_and(|meta| !meta.peers().contains(&id));
+        let is_gone = |id| peers.get(id).is_some_and(|peer| peer.offline) || is_removed(id);
+        !group.peers.is_empty() && group.ids().into_iter().all(is_gone)
+    }
+
     /// Whether this server leads the meta group.
     pub fn is_meta_leader(&self) -> bool {
         let term = self.meta.lock().proposed.as_ref().map(|proposed| proposed.term);

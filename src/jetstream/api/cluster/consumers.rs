@@ -60,7 +60,7 @@ pub fn propose_create(
         let assignment = match plan {
             Plan::Change(name, config) => {
                 let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
-                if cluster.node.peers().all_offline(&consumer.group.peers) {
+                if cluster.node.is_without_server(&consumer.group) {
                     return Err(errors::CONSUMER_OFFLINE);
                 }
                 if let Some(reason) = Offline::consumer_reason(consumer) {

@@ -53,7 +53,7 @@ impl Listing {
     ) {
         match offline {
             Some(reason) => self.missing.add(name, reason),
-            None if cluster.node.peers().all_offline(&group.peers) => {
+            None if cluster.node.is_without_server(group) => {
                 self.missing.names.push(name.to_owned())
             }
             None => _ = self.awaited.insert(name.to_owned()),

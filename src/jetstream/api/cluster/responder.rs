@@ -227,7 +227,7 @@ impl ClusterApi {
                 Err(Outcome::Again)
             }
             None => Err(Outcome::Silence),
-            Some(group) if leads && self.node.peers().all_offline(&group.peers) => {
+            Some(group) if leads && self.node.is_without_server(&group) => {
                 Err(Outcome::Late(offline))
             }
             Some(group) => match who() {

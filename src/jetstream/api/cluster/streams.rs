@@ -94,7 +94,7 @@ pub fn propose_update(
     let read = |table: &Table| {
         let known = table.get(&account.account.name, name).map(|known| &known.stream);
         let old = known.ok_or(errors::STREAM_NOT_FOUND).and_then(|stream| {
-            if cluster.node.peers().all_offline(&stream.group.peers) {
+            if cluster.node.is_without_server(&stream.group) {
                 return Err(errors::STREAM_OFFLINE);
             }
             match Offline::stream_reason(stream) {
