@@ -3,9 +3,10 @@
 use nats_server::base::Env;
 use nats_server::base::fs::{CrashFs, Fs};
 use nats_server::model::{FileStreamInfo, StreamConfig};
+use nats_server::store::file::manifest::Manifests;
 use nats_server::store::file::record::HEADER_LEN;
 use nats_server::store::file::recover;
-use nats_server::store::file::store::{FileStore, Options};
+use nats_server::store::file::store::{FileStore, Options, Watch};
 use nats_server::store::stream::{NewMessage, StoredMessage, StreamStore};
 use std::path::Path;
 use std::sync::Arc;
@@ -109,6 +110,25 @@ fn later_writes_do_not_hide_it() {
 }
 
 #[test]
+fn each_sync_covers_its_records_for_a_start_after_a_crash() {
+    let disk = written();
+    let open_listed = || {
+        let env = Env::simulated_on(1, Arc::new(disk.clone()));
+        let manifest = Manifests::new(&env, Path::new("/"), "A", None).open("S").ok();
+        let watch = Watch { manifest, ..Watch::default() };
+        FileStore::open_with(&env, Path::new(DIR), Options::default(), 1, watch).unwrap().store
+    };
+    let at = disk.read(Path::new(BLOCK)).unwrap().len() + HEADERS_LEN;
+    let mut store = open_listed();
+    store.store(MESSAGE, 1).unwrap();
+    store.sync().unwrap();
+    // The process dies, and writes nothing more.
+    std::mem::forget(store);
+    disk.flip_bit(Path::new(BLOCK), 8 * at as u64 + 1).unwrap();
+    assert_eq!(readable(&mut open_listed()), [1, 2, 3]);
+}
+
+#[test]
 fn checksums_of_other_records_are_ignored() {
     let (disk, path) = (written(), Path::new("/streams/S/lengths.db"));
     let old = disk.read(path).unwrap();
@@ -130,6 +150,23 @@ fn a_wrong_length_of_a_subject_without_headers_is_noticed() {
     block[at] ^= 4;
     disk.write(Path::new(BLOCK), &block, 0o600).unwrap();
     assert_eq!(readable(&mut open(&disk)), [1, 2, 3]);
+}
+
+#[test]
+#[should_panic(expected = "assertion `left == right` failed: 4")]
+fn known_issue_two_wrong_lengths_of_subjects_in_one_block_pass() {
+    let (disk, mut places) = (written(), Vec::new());
+    for _ in 0..2 {
+        let mut store = open(&disk);
+        places.push(disk.read(Path::new(BLOCK)).unwrap().len() + SUBJECT_LEN);
+        store.store(NewMessage { headers: b"", ..MESSAGE }, 1).unwrap();
+        add(store, 0);
+    }
+    places.into_iter().for_each(|at| disk.flip_bit(Path::new(BLOCK), 8 * at as u64).unwrap());
+    let mut found = StoredMessage::default();
+    if open(&disk).load(4, &mut found).is_ok() {
+        assert_eq!(found.subject(), MESSAGE.subject, "4");
+    }
 }
 
 /// Stores a message that one flipped bit at `at` turns into another plausible one. Returns whether that is

@@ -20,6 +20,7 @@ mod power_cuts;
 mod quiet;
 mod reads;
 mod removed_data;
+mod removed_servers;
 mod repairs;
 mod restores;
 mod scaling;

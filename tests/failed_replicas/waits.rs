@@ -13,7 +13,7 @@ async fn start(process: Process, size: usize) -> (Process, Server) {
     let name = process.host().name();
     let routes: Vec<_> = (0..size).map(|at| format!("nats://n{at}:6222")).collect();
     let config = format!(
-        "server_name: {name}, http_port: 8222, log_file: /log
+        "server_name: {name}, server_tags: [{name}], http_port: 8222, log_file: /log
          jetstream {{ store_dir: /store, sync_interval: 2m }}
          accounts {{ $SYS {{ users: [{{ user: admin, password: x }}] }} }}
          cluster {{ name: C, port: 6222, routes: {routes:?} }}"
@@ -22,7 +22,7 @@ async fn start(process: Process, size: usize) -> (Process, Server) {
 }
 
 /// Replaces the servers with `size` new ones, which have a stream and a consumer on all of them.
-async fn begin(cluster: &mut Cluster, size: usize) {
+pub(super) async fn begin(cluster: &mut Cluster, size: usize) {
     cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
     let mut hosts: Vec<_> = cluster.servers.drain(..).map(|it| it.0.host().clone()).collect();
     hosts.extend((3..size).map(|at| cluster.world.add_host(&format!("n{at}"), 0)));
