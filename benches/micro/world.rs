@@ -106,6 +106,7 @@ impl World {
             scope,
             origin: &[],
             now: Mono::default(),
+            sent_after: Mono::default(),
         };
         let _runtime = self.runtime.enter();
         Workspace::with(&self.hub, |_, batch| {

@@ -142,6 +142,7 @@ impl World {
             scope,
             origin: &[],
             now: Mono::default(),
+            sent_after: Mono::default(),
         };
         let publication = Publication {
             subject: subject.as_bytes(),
