@@ -25,6 +25,14 @@ fn open(disk: &CrashFs) -> FileStore {
     FileStore::open(&env, Path::new(DIR), Options::default(), 1).unwrap().store
 }
 
+/// Opens the store with a manifest, as a server does.
+fn open_listed(disk: &CrashFs) -> FileStore {
+    let env = Env::simulated_on(1, Arc::new(disk.clone()));
+    let manifest = Manifests::new(&env, Path::new("/"), "A", None).open("S").ok();
+    let watch = Watch { manifest, ..Watch::default() };
+    FileStore::open_with(&env, Path::new(DIR), Options::default(), 1, watch).unwrap().store
+}
+
 fn add(mut store: FileStore, count: usize) {
     (0..count).for_each(|_| _ = store.store(MESSAGE, 1).unwrap());
     store.checkpoint().unwrap();
@@ -112,20 +120,14 @@ fn later_writes_do_not_hide_it() {
 #[test]
 fn each_sync_covers_its_records_for_a_start_after_a_crash() {
     let disk = written();
-    let open_listed = || {
-        let env = Env::simulated_on(1, Arc::new(disk.clone()));
-        let manifest = Manifests::new(&env, Path::new("/"), "A", None).open("S").ok();
-        let watch = Watch { manifest, ..Watch::default() };
-        FileStore::open_with(&env, Path::new(DIR), Options::default(), 1, watch).unwrap().store
-    };
     let at = disk.read(Path::new(BLOCK)).unwrap().len() + HEADERS_LEN;
-    let mut store = open_listed();
+    let mut store = open_listed(&disk);
     store.store(MESSAGE, 1).unwrap();
     store.sync().unwrap();
     // The process dies, and writes nothing more.
     std::mem::forget(store);
     disk.flip_bit(Path::new(BLOCK), 8 * at as u64 + 1).unwrap();
-    assert_eq!(readable(&mut open_listed()), [1, 2, 3]);
+    assert_eq!(readable(&mut open_listed(&disk)), [1, 2, 3]);
 }
 
 #[test]
@@ -152,21 +154,47 @@ fn a_wrong_length_of_a_subject_without_headers_is_noticed() {
     assert_eq!(readable(&mut open(&disk)), [1, 2, 3]);
 }
 
-#[test]
-#[should_panic(expected = "assertion `left == right` failed: 4")]
-fn known_issue_two_wrong_lengths_of_subjects_in_one_block_pass() {
-    let (disk, mut places) = (written(), Vec::new());
-    for _ in 0..2 {
-        let mut store = open(&disk);
-        places.push(disk.read(Path::new(BLOCK)).unwrap().len() + SUBJECT_LEN);
-        store.store(NewMessage { headers: b"", ..MESSAGE }, 1).unwrap();
+/// Stores 100 more messages without headers, and flips one of `bytes` in each of the first ones. Returns how many of
+/// the 100 can be read after a start.
+fn readable_after_flips(bytes: &[usize], is_crashed: bool) -> usize {
+    let (disk, message) = (written(), NewMessage { headers: b"", ..MESSAGE });
+    let (mut store, start) = (open_listed(&disk), disk.read(Path::new(BLOCK)).unwrap().len());
+    (0..100).for_each(|_| _ = store.store(message, 1).unwrap());
+    if is_crashed {
+        store.sync().unwrap();
+        std::mem::forget(store);
+    } else {
         add(store, 0);
     }
-    places.into_iter().for_each(|at| disk.flip_bit(Path::new(BLOCK), 8 * at as u64).unwrap());
-    let mut found = StoredMessage::default();
-    if open(&disk).load(4, &mut found).is_ok() {
-        assert_eq!(found.subject(), MESSAGE.subject, "4");
+    let record_len = (disk.read(Path::new(BLOCK)).unwrap().len() - start) / 100;
+    for (n, at) in bytes.iter().enumerate() {
+        let bit = 8 * (start + n * record_len + at) + n % 3;
+        disk.flip_bit(Path::new(BLOCK), bit as u64).unwrap();
     }
+    let (mut store, mut found) = (open_listed(&disk), StoredMessage::default());
+    let is_readable = |seq: &u64| {
+        let is_loaded = store.load(*seq, &mut found).is_ok();
+        assert!(!is_loaded || found.subject() == message.subject, "a wrong message is served");
+        is_loaded
+    };
+    (4..104).filter(is_readable).count()
+}
+
+#[test]
+fn several_wrong_lengths_in_one_block_cost_their_own_messages() {
+    // The second of each other pair is a record's own length, its sequence and its payload.
+    let mixed = [SUBJECT_LEN, 0, SUBJECT_LEN, 4, SUBJECT_LEN, HEADERS_LEN + 8];
+    for bytes in [&[SUBJECT_LEN; 2][..], &[SUBJECT_LEN; 3], &[SUBJECT_LEN; 8], &mixed] {
+        for is_crashed in [false, true] {
+            assert_eq!(readable_after_flips(bytes, is_crashed), 100 - bytes.len(), "{bytes:?}");
+        }
+    }
+}
+
+#[test]
+#[should_panic(expected = "a wrong message is served")]
+fn known_issue_very_many_wrong_lengths_in_one_block_pass() {
+    readable_after_flips(&[SUBJECT_LEN; 60], false);
 }
 
 /// Stores a message that one flipped bit at `at` turns into another plausible one. Returns whether that is

@@ -1,15 +1,19 @@
 //! Checksums for the lengths of a record's subject and headers, which its own hash leaves out.
 //!
-//! There are three sums for each block, over the records of its messages up to a sequence: of their
-//! hashes, of their lengths, and of each hash times its lengths. The first tells whether the sums are for these
-//! records at all, so upstream may change the blocks, and a crash may leave an old file. The other two show
-//! damage, and which record has it.
+//! There are three sums for each block, over the records of its messages up to a sequence: of their hashes, of
+//! their lengths, and of each hash times its lengths. If one record's lengths are off by some amount, the products
+//! are off by its hash times that amount, which names the record. Sums of other records name none, so upstream may
+//! change the blocks, and a crash may leave old sums.
+//!
+//! To tell several damaged records apart, the last two sums are also kept for *cells*. Its hash puts a record into
+//! one cell of each table. A record that is the only damaged one in any of its cells is found, and taking it out
+//! of its other cells uncovers the next. That fails for about one pair in 500, and with more than a dozen.
 //!
 //! Whoever reads a whole block compares it. The reader of one message does so only if a flipped bit could
 //! explain its lengths. From then on, and in a block that this process has begun, [`Parities`] check each read.
 //!
-//! `lengths.db` is written with the index. The stream's manifest has the sums that have changed since, from
-//! the moment at which a log drops its copy of a record.
+//! `lengths.db` is written with the index. Only the stream's manifest has the cells, and it gets the sums before a
+//! log drops its copy of a record.
 //!
 //! ```text
 //! (u32 block | u64 last sequence | u64 hashes | u64 lengths | u64 products)*, sealed like meta.inf | hash
@@ -27,14 +31,37 @@ use crate::base::sorted::SortedMap;
 use crate::ds::seq_set::SeqSet;
 use std::path::Path;
 
-/// The sums of a block. All wrap.
+/// The number of tables, and of the cells in each.
+const TABLES: (usize, usize) = (3, 8);
+
+/// The sums of some records. Both wrap.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Cell {
+    lengths: u64,
+    products: u64,
+}
+
+/// The sums of a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LengthSums {
     /// They cover the messages up to this one.
     pub last_seq: u64,
     hashes: u64,
-    lengths: u64,
-    products: u64,
+    /// The first has all records. The tables follow.
+    cells: [Cell; 1 + TABLES.0 * TABLES.1],
+}
+
+/// The cells that have the record with this hash.
+fn cells_of(hash: u64) -> [usize; 1 + TABLES.0] {
+    std::array::from_fn(|at| match at.checked_sub(1) {
+        None => 0,
+        Some(table) => 1 + table * TABLES.1 + (hash >> (8 * at)) as usize % TABLES.1,
+    })
+}
+
+/// Both lengths of a record in one number, which is not 0, since a message has a subject.
+fn packed(subject_len: usize, headers_len: usize) -> u64 {
+    (headers_len as u64) << 16 | subject_len as u64
 }
 
 /// The sums of a stream's blocks, by their numbers.
@@ -43,16 +70,16 @@ pub(super) type LengthTable = SortedMap<u32, LengthSums>;
 /// The sums that a manifest has, each sealed like `meta.inf`.
 pub(super) type SealedSums = SortedMap<u32, Box<[u8]>>;
 
-/// The records of messages with their offsets, up to the first whose end is unknown.
-fn messages(records: &[u8]) -> impl Iterator<Item = (usize, Record<'_>)> {
+/// The records of messages, up to the first whose end is unknown.
+fn messages(records: &[u8]) -> impl Iterator<Item = Record<'_>> {
     let mut end = 0;
     let next = move || {
         let rest = &records[end..];
-        let (at, record) = (end, Record::decode_unverified(rest).ok().or_else(|| outline(rest))?);
+        let record = Record::decode_unverified(rest).ok().or_else(|| outline(rest))?;
         end += record.len;
-        Some((at, record))
+        Some(record)
     };
-    std::iter::from_fn(next).filter(|(_, record)| record.kind == Kind::Message)
+    std::iter::from_fn(next).filter(|record| record.kind == Kind::Message)
 }
 
 /// A record whose parts do not fit into it, without these. Its hash still counts, so that the sums apply to the others.
@@ -65,70 +92,105 @@ fn outline(bytes: &[u8]) -> Option<Record<'_>> {
 impl LengthSums {
     /// Those of a block that ends at `last_seq`.
     pub fn of(records: &[u8], last_seq: u64) -> Self {
+        Self::of_all(messages(records).filter(|record| record.seq <= last_seq), last_seq)
+    }
+
+    fn of_all<'a>(records: impl Iterator<Item = Record<'a>>, last_seq: u64) -> Self {
         let mut sums = Self { last_seq, ..Self::default() };
-        for (_, record) in messages(records).filter(|(_, record)| record.seq <= last_seq) {
-            sums.add(record.hash, record.subject.len(), record.headers.len());
-        }
+        records.for_each(|it| sums.add(it.hash, it.subject.len(), it.headers.len()));
         sums
     }
 
-    /// The four numbers, as the file and the manifest have them.
-    pub fn encode(&self) -> Vec<u8> {
-        [self.last_seq, self.hashes, self.lengths, self.products].map(u64::to_le_bytes).concat()
+    /// The numbers that the file has. They change whenever any cell does.
+    pub fn totals(&self) -> [u64; 4] {
+        [self.last_seq, self.hashes, self.cells[0].lengths, self.cells[0].products]
     }
 
-    fn decode(cursor: &mut Cursor<'_>) -> Option<Self> {
-        let (last_seq, hashes) = (cursor.u64()?, cursor.u64()?);
-        Some(Self { last_seq, hashes, lengths: cursor.u64()?, products: cursor.u64()? })
+    /// The totals and the tables, as the manifest has them.
+    pub fn encode(&self) -> Vec<u8> {
+        let tables = self.cells[1..].iter().flat_map(|cell| [cell.lengths, cell.products]);
+        self.totals().into_iter().chain(tables).flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// Reads the sums with their first `cells`. The others stay empty, and then name no record.
+    fn decode(cursor: &mut Cursor<'_>, cells: usize) -> Option<Self> {
+        let mut sums = Self { last_seq: cursor.u64()?, hashes: cursor.u64()?, ..Self::default() };
+        for cell in sums.cells.iter_mut().take(cells) {
+            *cell = Cell { lengths: cursor.u64()?, products: cursor.u64()? };
+        }
+        Some(sums)
     }
 
     /// Adds a record.
     pub fn add(&mut self, hash: [u8; HASH_LEN], subject_len: usize, headers_len: usize) {
-        let (hash, lengths) =
-            (u64::from_le_bytes(hash), (headers_len as u64) << 16 | subject_len as u64);
+        let hash = u64::from_le_bytes(hash);
         self.hashes = self.hashes.wrapping_add(hash);
-        self.lengths = self.lengths.wrapping_add(lengths);
-        self.products = self.products.wrapping_add(hash.wrapping_mul(lengths));
+        self.add_to_cells(hash, packed(subject_len, headers_len));
     }
 
     /// Takes a record out.
     pub fn remove(&mut self, record: &Record<'_>) {
-        let mut own = Self::default();
-        own.add(record.hash, record.subject.len(), record.headers.len());
-        self.hashes = self.hashes.wrapping_sub(own.hashes);
-        self.lengths = self.lengths.wrapping_sub(own.lengths);
-        self.products = self.products.wrapping_sub(own.products);
+        let hash = u64::from_le_bytes(record.hash);
+        self.hashes = self.hashes.wrapping_sub(hash);
+        self.add_to_cells(hash, packed(record.subject.len(), record.headers.len()).wrapping_neg());
+    }
+
+    fn add_to_cells(&mut self, hash: u64, lengths: u64) {
+        let product = hash.wrapping_mul(lengths);
+        for at in cells_of(hash) {
+            let cell = &mut self.cells[at];
+            cell.lengths = cell.lengths.wrapping_add(lengths);
+            cell.products = cell.products.wrapping_add(product);
+        }
     }
 
     /// Whether they cover a record with a subject or headers. A Raft log has none.
     pub fn cover_any(&self) -> bool {
-        self.lengths != 0
+        self.cells[0].lengths != 0
     }
 
-    /// The sequences of the records with wrong lengths. If there are several, or the block has other damage,
-    /// the sums cannot tell which, and only those are named whose headers show it.
+    /// By how much a record's lengths differ from those in `original`, if that explains all of one cell's difference.
+    fn excess_of(&self, original: &Self, record: &Record<'_>) -> Option<u64> {
+        let hash = u64::from_le_bytes(record.hash);
+        cells_of(hash).into_iter().find_map(|at| {
+            let (found, original) = (self.cells[at], original.cells[at]);
+            let by = found.lengths.wrapping_sub(original.lengths);
+            // A record that the original sums lack is off by all its lengths.
+            let is_damage = by != 0 && by != packed(record.subject.len(), record.headers.len());
+            let explains = hash.wrapping_mul(by) == found.products.wrapping_sub(original.products);
+            (is_damage && explains).then_some(by)
+        })
+    }
+
+    /// The sequences of the records with wrong lengths, ascending. Of those that the cells cannot tell apart, only
+    /// the ones are named whose headers show it.
     pub fn find_damage(&self, records: &[u8], hash: &KeyedHash) -> Vec<u64> {
-        let found = Self::of(records, self.last_seq);
-        if found == *self {
+        if Self::of(records, self.last_seq).totals() == self.totals() {
             return Vec::new();
         }
-        let by = found.lengths.wrapping_sub(self.lengths);
-        let explains = |record: &Record<'_>| {
-            u64::from_le_bytes(record.hash).wrapping_mul(by)
-                == found.products.wrapping_sub(self.products)
-        };
-        let applies = found.hashes == self.hashes;
-        if applies && let Some(record) = messages(records).map(|it| it.1).find(explains) {
-            return vec![record.seq];
+        let mut covered = Vec::new();
+        let unreadable = block::scan(records, hash, |_, record| covered.push(record));
+        // A record that fails its hash may still have that and its lengths, and then leaves its cells clear.
+        covered.extend(unreadable.iter().flat_map(|it| messages(&records[it.from..it.until])));
+        covered.retain(|record| record.kind == Kind::Message && record.seq <= self.last_seq);
+        let (mut found, mut damaged) =
+            (Self::of_all(covered.iter().copied(), self.last_seq), Vec::new());
+        // Each record that is found clears a cell.
+        for _ in 0..self.cells.len() {
+            let next = covered.iter().find_map(|it| Some((it, found.excess_of(self, it)?)));
+            let Some((record, by)) = next else { break };
+            found.add_to_cells(u64::from_le_bytes(record.hash), by.wrapping_neg());
+            damaged.push(record.seq);
         }
-        let mut odd = Vec::new();
-        let unreadable = block::scan(records, hash, |_, record| {
-            odd.extend(
-                (record.seq <= self.last_seq && has_odd_headers(&record)).then_some(record.seq),
-            );
-        });
         // Without any damage, the sums are of other records.
-        if applies || !unreadable.is_empty() { odd } else { Vec::new() }
+        let applies = found.hashes == self.hashes || !unreadable.is_empty();
+        if applies && found.totals() != self.totals() {
+            let is_odd = |record: &&Record<'_>| has_odd_headers(record);
+            damaged.extend(covered.iter().filter(is_odd).map(|record| record.seq));
+        }
+        damaged.sort_unstable();
+        damaged.dedup();
+        damaged
     }
 
     /// Has the damaged ones among `records` fail their own hash, so that all readers refuse them.
@@ -223,7 +285,7 @@ pub(super) fn encode(
     let mut body = Vec::new();
     for (index, sums) in blocks.filter(|(_, sums)| sums.cover_any()) {
         body.extend_from_slice(&index.to_le_bytes());
-        body.extend(sums.encode());
+        body.extend(sums.totals().into_iter().flat_map(u64::to_le_bytes));
     }
     let mut file = seal(Some(body).filter(|body| !body.is_empty())?);
     let sum = KeyedHash::named(layout::LENGTHS).sum(&[&file]);
@@ -248,12 +310,14 @@ pub(super) fn read(
     };
     let content = content().unwrap_or_default();
     let mut cursor = Cursor::new(&content);
-    let next = || Some((cursor.u32()?, LengthSums::decode(&mut cursor)?));
+    let next = || Some((cursor.u32()?, LengthSums::decode(&mut cursor, 1)?));
     let mut table: LengthTable = std::iter::from_fn(next).collect();
     for (index, sealed) in listed.iter() {
         let content = unseal(sealed).unwrap_or_default();
         let mut cursor = Cursor::new(&content);
-        if let Some(sums) = LengthSums::decode(&mut cursor).filter(|_| cursor.is_empty()) {
+        if let Some(sums) =
+            LengthSums::decode(&mut cursor, usize::MAX).filter(|_| cursor.is_empty())
+        {
             table.insert(*index, sums);
         }
     }

@@ -75,8 +75,8 @@ impl fmt::Display for Fix {
             ),
             Done::Rewritten => f.write_str("The file was rewritten"),
             Done::Removed => f.write_str("The file was removed"),
-            Done::Remembered => f.write_str("These sequences were recorded as removed"),
-            Done::Nothing => f.write_str("These files have no other copy of it"),
+            Done::Remembered => f.write_str("These sequences stay used, without their messages"),
+            Done::Nothing => f.write_str("Nothing on this server can replace it"),
         }
     }
 }

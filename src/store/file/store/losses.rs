@@ -245,11 +245,12 @@ impl FileStore {
     fn unsaved_lengths(&mut self) -> Vec<(u32, Box<[u8]>)> {
         let mut changed = Vec::new();
         for block in self.blocks.iter_mut().filter(|block| block.messages > 0) {
-            if std::mem::replace(&mut block.saved_lengths, block.lengths) != block.lengths {
-                changed.push((block.index, block.lengths));
+            let totals = block.lengths.totals();
+            if std::mem::replace(&mut block.saved_lengths, totals) != totals {
+                changed.push((block.index, block.lengths.encode()));
             }
         }
-        changed.into_iter().map(|(index, it)| (index, self.sealed(it.encode()).into())).collect()
+        changed.into_iter().map(|(index, it)| (index, self.sealed(it).into())).collect()
     }
 
     fn block_numbered(&self, index: u32) -> Option<&MessageBlock> {

@@ -63,8 +63,8 @@ pub(super) struct MessageBlock {
     tombstones: Option<u64>,
     /// The checksums for the lengths in its records, as far as they are known.
     pub lengths: LengthSums,
-    /// Those that the next start would find.
-    pub saved_lengths: LengthSums,
+    /// Their totals, as the next start would find them.
+    pub saved_lengths: [u64; 4],
     /// Whether the file was compared with its checksums.
     is_checked: bool,
     /// Known once that was done.
@@ -137,7 +137,7 @@ impl MessageBlock {
             census: Census::default(),
             tombstones: None,
             lengths: LengthSums::default(),
-            saved_lengths: LengthSums::default(),
+            saved_lengths: [0; 4],
             is_checked: false,
             parities: None,
             sum: 0,

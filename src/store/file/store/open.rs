@@ -411,7 +411,7 @@ impl FileStore {
             let mut block = MessageBlock::recovered(&self.disk, &state, written, packed);
             block.unsynced = unsynced;
             block.lengths = lengths.get(&index).copied().unwrap_or_default();
-            block.saved_lengths = block.lengths;
+            block.saved_lengths = block.lengths.totals();
             self.blocks.push_back(block);
         }
         if let Some(block) = self.blocks.back_mut() {
