@@ -30,7 +30,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 /// The maximum number of threads that sync the files of streams, and that write those of replicated ones.
 const COMMIT_THREADS: usize = 8;
@@ -40,6 +40,8 @@ const ELECTION_THREADS: usize = 32;
 /// The maximum number of groups that transfer their leadership at the same time. More elections would
 /// delay each other's heartbeats.
 const TRANSFERS_MAX: usize = 32;
+/// The threads that those take in turns. A transfer mostly waits for other servers, and then needs none.
+const TRANSFER_THREADS: usize = 8;
 /// The maximum number of replicas that work on a blocking thread at the same time. Further ones would only wait
 /// for the disk or the lock of the subscriptions.
 const REPLICA_THREADS: usize = 16;
@@ -98,8 +100,9 @@ pub struct Context {
     pub(crate) consumer_syncs: ConsumerSyncs,
     /// Threads for the mailboxes of Raft groups, and for moves of their leaders.
     pub elections: ThreadShare,
-    /// Places for the leadership transfers of all groups.
-    pub(in crate::jetstream) transfers: ThreadShare,
+    /// Places and threads for the leadership transfers of all groups.
+    pub(in crate::jetstream) transfers: Semaphore,
+    pub(in crate::jetstream) transfer_threads: ThreadShare,
     /// Threads that replicas take in turns: to change their role, load a snapshot, catch up or serve a catch-up.
     pub(in crate::jetstream) replicas: ThreadShare,
     /// Threads for the snapshots of all groups.
@@ -206,7 +209,8 @@ impl Context {
             stream_failed: Notify::new(),
             commits: CommitPool::new(tasks, COMMIT_THREADS),
             elections: ThreadShare::new(tasks, ELECTION_THREADS),
-            transfers: ThreadShare::new(tasks, TRANSFERS_MAX),
+            transfers: Semaphore::new(TRANSFERS_MAX),
+            transfer_threads: ThreadShare::new(tasks, TRANSFER_THREADS),
             replicas: ThreadShare::new(tasks, REPLICA_THREADS),
             snapshots: ThreadShare::new(tasks, SNAPSHOT_THREADS),
             comparisons: ThreadShare::new(tasks, COMPARISON_THREADS),

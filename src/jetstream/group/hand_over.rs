@@ -70,8 +70,11 @@ impl Group {
             };
             state.hand_over = Some(Box::new(requested));
             drop(state);
-            let group = self.clone();
-            self.ctx.transfers.spawn_task(async move { group.begin_hand_over(term).run().await });
+            let (group, ctx) = (self.clone(), self.ctx.clone());
+            self.ctx.transfer_threads.spawn_in_steps(async move {
+                let _place = ctx.transfers.acquire().await;
+                group.begin_hand_over(term).run().await;
+            });
         }
         Some(transferred)
     }
