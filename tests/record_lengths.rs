@@ -158,6 +158,8 @@ fn a_wrong_length_of_a_subject_without_headers_is_noticed() {
 /// the 100 can be read after a start.
 fn readable_after_flips(bytes: &[usize], is_crashed: bool) -> usize {
     let (disk, message) = (written(), NewMessage { headers: b"", ..MESSAGE });
+    // Without the totals of a store that had no manifest, the first write sums the block anew, with its cells.
+    disk.remove_file(Path::new("/streams/S/lengths.db")).unwrap();
     let (mut store, start) = (open_listed(&disk), disk.read(Path::new(BLOCK)).unwrap().len());
     (0..100).for_each(|_| _ = store.store(message, 1).unwrap());
     if is_crashed {
@@ -174,7 +176,10 @@ fn readable_after_flips(bytes: &[usize], is_crashed: bool) -> usize {
     let (mut store, mut found) = (open_listed(&disk), StoredMessage::default());
     let is_readable = |seq: &u64| {
         let is_loaded = store.load(*seq, &mut found).is_ok();
-        assert!(!is_loaded || found.subject() == message.subject, "a wrong message is served");
+        assert!(
+            !is_loaded || found.subject() == message.subject,
+            "a wrong message is served: {bytes:?}, {is_crashed}"
+        );
         is_loaded
     };
     (4..104).filter(is_readable).count()
