@@ -155,8 +155,9 @@ impl LengthSums {
         cells_of(hash).into_iter().find_map(|at| {
             let (found, original) = (self.cells[at], original.cells[at]);
             let by = found.lengths.wrapping_sub(original.lengths);
-            // A record that the original sums lack is off by all its lengths.
-            let is_damage = by != 0 && by != packed(record.subject.len(), record.headers.len());
+            // A record that the original sums lack, or that is there twice, would have had no lengths, or negative ones.
+            let lengths = packed(record.subject.len(), record.headers.len()).wrapping_sub(by);
+            let is_damage = by != 0 && lengths.cast_signed() > 0;
             let explains = hash.wrapping_mul(by) == found.products.wrapping_sub(original.products);
             (is_damage && explains).then_some(by)
         })
