@@ -134,3 +134,16 @@ fn a_damaged_log_costs_only_its_own_ids() {
     rig.cut_power(2);
     assert!(rig.known().into_iter().eq(COUNT + 1..=2 * COUNT));
 }
+
+#[test]
+fn a_truncation_keeps_the_ids_of_earlier_messages_that_are_removed() {
+    for last_seq in 3..COUNT {
+        let mut rig = Rig::new(StreamConfig::default(), false);
+        rig.publish(1..=COUNT);
+        rig.store.remove(last_seq - 1).unwrap();
+        rig.store.truncate(last_seq, NOW_NS).unwrap();
+        rig.store.sync().unwrap();
+        rig.cut_power(1);
+        assert!(rig.known().into_iter().eq(1..=last_seq), "{last_seq}");
+    }
+}

@@ -214,12 +214,16 @@ impl FileStore {
         due.extend(self.proposals.due(now_ns));
         due.sort_unstable();
         due.dedup();
+        let mut has_removed = false;
         for seq in due {
             if marks {
                 self.propose(seq, now_ns)?;
             } else {
-                self.remove_one(seq, RemovalReason::Age)?;
+                has_removed |= self.remove_one(seq, RemovalReason::Age)?;
             }
+        }
+        if has_removed {
+            self.persist_evictions()?;
         }
         self.next_due()
     }

@@ -43,7 +43,7 @@
 //!   the index before it removes or replaces a file.
 //! - A message evicted by the per-subject limit gets a tombstone, because the newer messages may be
 //!   removed before its record is. Messages evicted by `max_msgs` or `max_bytes` share a single
-//!   tombstone, written when anything else is removed.
+//!   tombstone, written when anything else is removed. The oldest ones that expire together share it too.
 //! - A tombstone is dropped only after the record that it deletes is durably gone.
 //! - A block is removed only after a later sequence is durable in another block, and the manifest allows it.
 //! - Recovery reads message ids and the position in each source from records, those of removed
@@ -137,10 +137,8 @@ pub struct FileStore {
     /// Where the `max_age` check resumes. Earlier messages are removed, proposed for removal, or
     /// exempt.
     aged_seq: u64,
-    /// Whether the files may hold messages that were removed without a tombstone: by `max_msgs` or
-    /// `max_bytes` (`evicted`), or by expiry (`aged`).
+    /// Whether the files may hold messages that were removed without a tombstone, before the first one.
     evicted: bool,
-    aged: bool,
     /// The messages of an only copy that have got tombstones since the last sync began, for the manifest.
     tombstoned: SeqSet,
     /// Messages that the owner must remove.

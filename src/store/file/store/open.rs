@@ -304,8 +304,7 @@ impl FileStore {
             totals,
             expiries: Expiries::new(),
             aged_seq: 0,
-            evicted: config.max_msgs > 0 || config.max_bytes > 0,
-            aged: config.max_age.0 > 0,
+            evicted: config.max_msgs > 0 || config.max_bytes > 0 || config.max_age.0 > 0,
             tombstoned: Default::default(),
             proposals: Proposals::default(),
             schedules: config.allow_msg_schedules.then(Schedules::new),
@@ -580,9 +579,7 @@ impl FileStore {
     ) -> Result<(), StoreError> {
         if self.config != *config {
             // Messages excluded by the old limits may fit into the new ones, so they need a
-            // tombstone.
-            self.evicted |= self.aged;
-            // Nor would the next start look for their records.
+            // tombstone. Nor would the next start look for their records.
             self.mark_unswept()?;
             self.persist_evictions()?;
             self.flush_last()?;

@@ -346,6 +346,8 @@ impl FileStore {
     /// other change.
     pub(super) fn truncate_to(&mut self, seq: u64) -> Result<(), StoreError> {
         self.persist_evictions()?;
+        // The cut also takes the records of earlier messages that are removed.
+        self.keep_ids(seq)?;
         self.drop_derived()?;
         self.drop_index()?;
         self.flush_last()?;

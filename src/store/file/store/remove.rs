@@ -29,7 +29,8 @@ pub(super) enum RemovalReason {
     /// The per-subject limit evicted it. Needs a tombstone, because the newer messages may be
     /// removed before its record is.
     Replaced,
-    /// The message expired. Needs no tombstone, because recovery expires it again.
+    /// The message expired. Needs a tombstone, because the clock may be set back before recovery.
+    /// The oldest ones share that of [`FileStore::persist_evictions`].
     Age,
     /// `max_msgs` or `max_bytes` evicted it.
     Full,
@@ -83,9 +84,14 @@ impl FileStore {
         match why {
             RemovalReason::Full => self.evicted = true,
             RemovalReason::Age => {
-                self.persist_evictions()?;
-                self.aged = true;
                 self.plan_sweep(at, LATER);
+                // The shared tombstone lacks the time, which the last sequence has to keep.
+                if seq == self.totals.first_seq && seq < self.totals.last_seq {
+                    self.evicted = true;
+                } else {
+                    self.persist_evictions()?;
+                    self.add_tombstone((seq, gone.time_ns))?;
+                }
             }
             RemovalReason::Asked | RemovalReason::Replaced => {
                 self.persist_evictions()?;
@@ -129,7 +135,7 @@ impl FileStore {
         self.blocks.back().is_some_and(|block| block.messages == 0 && block.len() >= SPENT_LEN)
     }
 
-    /// Writes one tombstone for all messages evicted by `max_msgs` or `max_bytes`. Call it before
+    /// Writes one tombstone for the oldest messages, which limits have evicted. Call it before
     /// any other removal: that frees room under the limits, and recovery would resurrect the
     /// evicted messages.
     pub(super) fn persist_evictions(&mut self) -> Result<(), StoreError> {

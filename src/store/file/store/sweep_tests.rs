@@ -100,6 +100,28 @@ fn a_block_that_is_about_to_expire_is_not_rewritten() {
 }
 
 #[test]
+fn what_has_expired_stays_so_if_the_clock_goes_back() {
+    let max_age = GoDuration(100 * SECOND_NS);
+    // The messages with a TTL go first, then the oldest ones, and then all.
+    for (age_s, left) in [(10, 30), (110, 19), (200, 0)] {
+        let disk = CrashFs::default();
+        let config = StreamConfig { max_age, allow_msg_ttl: true, ..StreamConfig::default() };
+        let mut store =
+            create(&Env::simulated_on(1, Arc::new(disk.clone())), config, small_blocks());
+        fill(&mut store, 30);
+        let headers = b"NATS/1.0\r\nNats-TTL: 5\r\n\r\n";
+        let new = NewMessage { subject: b"a", headers, ttl_s: 5, ..NewMessage::default() };
+        store.store(new, NOW_NS).unwrap();
+        store.expire(NOW_NS + age_s * SECOND_NS).unwrap();
+        store.sync().unwrap();
+        let env = Env::simulated_on(1, Arc::new(disk.crash(1)));
+        let opened = FileStore::open(&env, Path::new(DIR), small_blocks(), NOW_NS).unwrap();
+        let state = opened.store.fast_state();
+        assert_eq!((state.messages, state.last_seq), (left, 31));
+    }
+}
+
+#[test]
 fn an_erased_message_leaves_an_encrypted_block() {
     let key: Secret = "key".into();
     let keys = KeyRing::new("A", &key, &Secret::default(), StoreCipher::ChaCha).map(Arc::new);
