@@ -1,6 +1,8 @@
 //! A crashed leader is replaced at once, and a working one stays.
 
-use super::{Cluster, MILLI, SETTLE, leader, with_cluster, with_cluster_in, with_uneven_cluster};
+use super::{
+    Cluster, MILLI, SETTLE, leader, start_with, with_cluster, with_cluster_in, with_uneven_cluster,
+};
 use nats_server::base::sim::{Death, Delay, Settings};
 use nats_testkit::nats;
 use serde_json::json;
@@ -81,6 +83,45 @@ fn a_confirmed_consumer_keeps_its_start_without_its_first_leader() {
 #[test]
 fn a_killed_leader_is_replaced_without_a_timeout() {
     with_uneven_cluster(async |cluster| cluster.fails_over_within(300).await);
+}
+
+#[test]
+fn the_meta_leader_of_two_clusters_is_replaced_within_two_seconds() {
+    with_uneven_cluster(async |cluster| {
+        cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+        let mut hosts = Vec::from_iter(cluster.servers.drain(..).map(|it| it.0.host().clone()));
+        hosts.extend((3..6).map(|at| cluster.world.add_host(&format!("n{at}"), 0)));
+        let start = |at: usize| {
+            let (name, first) = [("C", 0), ("D", 3)][at / 3];
+            let routes = Vec::from_iter((first..first + 3).map(|at| format!("nats://n{at}:6222")));
+            let config = format!(
+                "server_name: n{at}, jetstream {{ store_dir: /store }}
+                 accounts {{ $SYS {{ users: [{{ user: admin, password: x }}] }} }}
+                 cluster {{ name: {name}, port: 6222, routes: {routes:?} }}
+                 gateway {{ name: {name}, port: 7222, gateways: [
+                   {{ name: C, url: nats://n0:7222 }}, {{ name: D, url: nats://n3:7222 }}] }}"
+            );
+            start_with(hosts[at].start(), config)
+        };
+        for at in 0..6 {
+            cluster.servers.push(start(at).await);
+        }
+        let leaders = |cluster: &Cluster| {
+            Vec::from_iter((0..6).filter(|at| {
+                let (process, server) = &cluster.servers[*at];
+                process.is_alive()
+                    && server.jetstream().unwrap().cluster().unwrap().node.is_meta_leader()
+            }))
+        };
+        for death in [Death::Kill, Death::PowerCut].repeat(3) {
+            cluster.world.sleep(5 * SETTLE).await;
+            let at = leaders(cluster)[0];
+            cluster.servers[at].0.die(death);
+            cluster.world.sleep(2000 * MILLI).await;
+            assert_eq!(leaders(cluster).len(), 1, "{death:?}");
+            cluster.servers[at] = start(at).await;
+        }
+    });
 }
 
 /// A route's reader leaves the entries to a task, which may run after the route has closed.

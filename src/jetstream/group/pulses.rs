@@ -14,6 +14,7 @@ use crate::jetstream::plan::pulses::{INTERVAL, Pulse};
 use crate::raft::core::Core;
 use crate::raft::wire::PeerId;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The subject, followed by the peer that receives it.
 const PULSES: &[u8] = b"$NRG.L.";
@@ -62,9 +63,13 @@ impl Pulser {
         let payload =
             &json::compact(&Pulse { from: node.id.to_string(), full, stalled, hears, leads });
         let (peers, cluster) = (node.peers(), node.ctx.cluster_name());
+        let leads_meta =
+            node.meta_group().is_some_and(|it| it.led_term.load(Ordering::Acquire) != 0);
+        let others = node.ctx.hub.other_clusters.load();
         for (id, peer) in peers.iter().filter(|(id, _)| *id != node.id && peers.is_ours(*id)) {
-            // A steady stream of pulses would burden the links between clusters.
-            if peer.cluster == cluster || full || stalled {
+            // The pulses of all servers would burden the links between clusters, and only the meta group spans them.
+            let is_followed = leads_meta && others.contains(&peer.cluster);
+            if peer.cluster == cluster || is_followed || full || stalled {
                 let to = &[PULSES, &id.0].concat();
                 posts.post_internal(&Post {
                     account,
@@ -120,7 +125,7 @@ impl Service for Pulser {
             }
             match peer.cluster == **node.ctx.hub.cluster.load() {
                 true => node.pulses.lock().record(now, node.id, from, pulse),
-                false => node.pulses.lock().record_afar(now, from, &pulse),
+                false => node.pulses.lock().record_afar(now, from, pulse),
             }
         }
     }

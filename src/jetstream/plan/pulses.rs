@@ -43,8 +43,8 @@ struct Heard {
 #[derive(Debug, Default)]
 pub struct Pulses {
     near: SortedMap<PeerId, Heard>,
-    /// Servers of other clusters only send pulses while their disks fail. Until when each is full.
-    full_afar: SortedMap<PeerId, Mono>,
+    /// Servers of other clusters only send pulses while they lead the meta group, or their disks fail.
+    afar: SortedMap<PeerId, Heard>,
     /// When a server of this cluster last came or went.
     changed: Mono,
 }
@@ -65,29 +65,31 @@ impl Pulses {
     }
 
     /// Takes the pulse of a server in another cluster.
-    pub fn record_afar(&mut self, now: Mono, from: PeerId, pulse: &Pulse) {
-        self.full_afar.retain(|_, until| now < *until);
-        if pulse.full {
-            self.full_afar.insert(from, now.after(HOLDS));
-        }
+    pub fn record_afar(&mut self, now: Mono, from: PeerId, pulse: Pulse) {
+        self.afar
+            .insert(from, Heard { pulse, at: now, silence: Duration::ZERO, reaches_more: None });
     }
 
     /// Counts an [`INTERVAL`] in which this server has listened. Returns those that have been silent for longer
     /// than `timeout`. The clock would also count a pause of this server.
     pub fn listen(&mut self, timeout: Duration) -> Vec<PeerId> {
-        let silent = self.near.iter().filter(|(_, it)| it.silence >= timeout).map(|(id, _)| *id);
-        let silent = silent.collect();
-        self.near.values_mut().for_each(|it| it.silence += INTERVAL);
+        let mut silent = Vec::new();
+        for (id, heard) in self.near.iter_mut().chain(self.afar.iter_mut()) {
+            silent.extend((heard.silence >= timeout).then_some(*id));
+            heard.silence += INTERVAL;
+        }
         silent
     }
 
     /// Shortens the silence of a server that has shown otherwise that it is up.
     pub fn excuse(&mut self, peer: PeerId, silence: Duration) {
-        self.near.get_mut(&peer).into_iter().for_each(|it| it.silence = silence);
+        let heard = self.near.get_mut(&peer).into_iter().chain(self.afar.get_mut(&peer));
+        heard.for_each(|it| it.silence = silence);
     }
 
     /// Forgets a server until its next pulse.
     pub fn lose(&mut self, now: Mono, peer: PeerId) {
+        self.afar.remove(&peer);
         if self.near.remove(&peer).is_some() {
             self.changed = now;
         }
@@ -105,8 +107,8 @@ impl Pulses {
 
     /// The servers whose disks are full.
     pub fn full(&self, now: Mono) -> impl Iterator<Item = PeerId> {
-        let afar = self.full_afar.iter().filter(move |(_, until)| now < **until).map(|(id, _)| *id);
-        self.recent(now).filter(|(_, it)| it.pulse.full).map(|(id, _)| id).chain(afar)
+        let all = self.near.iter().chain(self.afar.iter());
+        all.filter(move |(_, it)| it.pulse.full && now.since(it.at) < HOLDS).map(|(id, _)| *id)
     }
 
     /// The servers that reach one from which a cut link separates this server.
