@@ -3,7 +3,6 @@
 
 use crate::context::{Checked, Phase, SECOND, Sim, TICK};
 use crate::disks;
-use crate::family::copy_name;
 use crate::node::Node;
 use crate::plan::Fault;
 use nats_server::base::fs;
@@ -77,38 +76,6 @@ pub async fn watch_recovery(sim: Rc<Sim>) -> Checked {
             sim.note("the cluster has recovered");
             sim.degraded.set(None);
             sim.nodes.iter().for_each(|node| node.may_doubt.set(false));
-        }
-    }
-}
-
-/// Gives up a family if a server starts its predecessor, for want of a meta leader that would tell of
-/// the deletion. The manual states that limit of streams with one replica.
-pub async fn watch_predecessors(sim: Rc<Sim>) -> Checked {
-    let mut read = 0;
-    loop {
-        sim.sleep(TICK / 4).await;
-        let lines = sim.world.log_after(read);
-        read += lines.len();
-        for line in lines.iter().filter(|it| it.text.contains("starts without a metadata leader")) {
-            let node = sim.nodes.iter().find(|node| node.name() == line.source);
-            let files = node.expect("a server has logged it").host.disk().files();
-            for family in sim.families() {
-                let own = format!("generation {}\"", family.generation);
-                let is_own = |name: &String| {
-                    files.iter().any(|(path, content)| {
-                        path.ends_with(format!("streams/{name}/meta.inf"))
-                            && String::from_utf8_lossy(content).contains(&own)
-                    })
-                };
-                let names = [family.origin().name.clone(), copy_name(&family.origin().name)];
-                if names
-                    .iter()
-                    .any(|name| line.text.contains(&format!("> {name}'")) && !is_own(name))
-                {
-                    sim.world.count("predecessor started");
-                    family.lose(&sim);
-                }
-            }
         }
     }
 }

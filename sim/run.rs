@@ -41,7 +41,6 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     let content = (!sim.plan.operations.is_empty()).then(|| content::start(sim));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
-    sim.spawn(faults::watch_predecessors);
     sim.sleep(sim.plan.length).await;
     check_majority(sim).await?;
     sim.enter(Phase::Healed);

@@ -254,7 +254,7 @@ pub trait Owner: Send + Sync {
     }
     /// Tells the server behind a leaf connection that a request reached nobody.
     fn report_no_responders(&self, _subject: &[u8], _reply: &[u8]) {}
-    /// Sends a PING on a route. The result completes with its PONG.
+    /// Sends a PING on a route or gateway. The result completes with its PONG.
     fn round_trip(&self) -> Option<oneshot::Receiver<()>> {
         None
     }

@@ -82,6 +82,11 @@ pub trait Announcer: Send + Sync {
     fn routes_of(&self, _account: &str) -> Vec<Arc<Endpoint>> {
         Vec::new()
     }
+
+    /// The connection that carries messages to another cluster, and brings its interest.
+    fn gateway_to(&self, _cluster: &str) -> Option<Arc<Endpoint>> {
+        None
+    }
 }
 
 crate::base::debug_by_name!(Announcer);
@@ -327,6 +332,11 @@ impl Interest {
     /// See [`Announcer::routes`].
     pub(super) fn routes(&self) -> Vec<Arc<Endpoint>> {
         self.announcer.upgrade().map(|announcer| announcer.routes()).unwrap_or_default()
+    }
+
+    /// See [`Announcer::gateway_to`].
+    pub(super) fn gateway_to(&self, cluster: &str) -> Option<Arc<Endpoint>> {
+        self.announcer.upgrade()?.gateway_to(cluster)
     }
 
     /// See [`Announcer::routes_of`].

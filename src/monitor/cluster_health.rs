@@ -157,7 +157,8 @@ fn find_in(
     // After the table is read, so that this covers each entry that the table has.
     let status = cluster.node.meta_group().map(|group| group.status());
     let is_applying = status.is_some_and(|status| status.applied < status.commit);
-    let is_here = |one: &&Assigned| one.stream.group.has(cluster.node.id);
+    let is_here =
+        |one: &&Assigned| one.stream.group.has(cluster.node.id) && !one.stream.group.deleting;
     let assigned: Vec<_> = match asked.account {
         "" => table.all().filter(is_here).collect(),
         account => table.of_account(account).filter(is_here).collect(),

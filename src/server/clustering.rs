@@ -14,6 +14,7 @@ use crate::config::options::Options;
 use crate::conn::leaf::{Leaf, Watcher};
 use crate::jetstream::JetStream;
 use crate::jetstream::assets::Accounts;
+use crate::jetstream::common::holder::Holder;
 use crate::jetstream::meta::{Cluster, HubLink, Setting};
 use crate::jetstream::plan::peers::Peer;
 use crate::wire::subject;
@@ -139,6 +140,15 @@ impl Server {
         self.0.ctx.leafs.as_ref().map(|leafs| leafs.all()).unwrap_or_default()
     }
 
+    /// Takes the notices of leaders that hand over, from the first call on. That needs a system account.
+    pub(super) fn holder(&self) -> Option<&Arc<Holder>> {
+        let (ctx, handle) = (&self.0.ctx, Handle(Arc::downgrade(&self.0)));
+        let (system, account) = (ctx.accounts.system()?, move |name: &str| handle.get(name));
+        Some(self.0.holder.get_or_init(|| {
+            Holder::start((&ctx.hub, &self.0.tasks), (self.name(), system), Box::new(account))
+        }))
+    }
+
     /// Joins the meta group, unless the server runs alone.
     pub(super) async fn join_cluster(
         &self,
@@ -184,6 +194,7 @@ impl Server {
             },
             hub,
             accounts: handle(),
+            holder: self.holder().ok_or(JetStreamError::NoSystemAccount)?.clone(),
             unique_tag: options.jetstream.unique_tag.clone(),
         };
         let jetstream = jetstream.clone();

@@ -73,6 +73,7 @@ use crate::base::tasks::TaskScope;
 use crate::config::options::Options;
 use crate::conn::Context;
 use crate::jetstream::JetStream;
+use crate::jetstream::common::holder::Holder;
 use crate::logging::Logger;
 use crate::monitor::Monitor;
 use crate::mqtt::Mqtt;
@@ -120,6 +121,8 @@ pub(crate) struct Inner {
     pub(crate) store_lock: Mutex<Option<DirLock>>,
     /// The system account's services, if the server has a system account.
     pub(crate) system: OnceLock<Arc<System>>,
+    /// Set in a cluster with a system account.
+    pub(crate) holder: OnceLock<Arc<Holder>>,
     /// Tasks that renew the stapled OCSP responses.
     pub(crate) stapling: ocsp::Stapling,
     /// Lets one reload run at a time.

@@ -2,6 +2,7 @@
 
 use super::accounts::CompiledAccounts;
 use super::check::{self, Prepared};
+use super::clustering::shares_jetstream;
 use super::jetstream::JetStreamError;
 use super::{Addresses, Inner, Server, ocsp};
 use crate::auth::authenticator::{Authenticator, Policy};
@@ -277,6 +278,7 @@ impl Server {
             unadjusted: Mutex::new(Rank::Leaf, Default::default()),
             store_lock: Mutex::new(Rank::Leaf, None),
             system: OnceLock::new(),
+            holder: OnceLock::new(),
             stapling: ocsp::stapling(),
             reloading: tokio::sync::Mutex::new(()),
             reloaded: Notify::new(),
@@ -364,6 +366,9 @@ impl Server {
         self.start_timers();
         self.find_accounts_on_disk().await;
         self.start_system();
+        if shares_jetstream(&options) {
+            self.holder();
+        }
         match self.start_jetstream(&options).await {
             Err(e) if e.is_no_room() => {
                 self.0.log.error(format_args!("{e}"));

@@ -7,6 +7,7 @@ use crate::base::queue::{ONE_LINE, Worker};
 use crate::broker::{Account, Post, service};
 use crate::config::feature_flags;
 use crate::jetstream::plan::extensions;
+use crate::jetstream::plan::peers::{DELETIONS_KEY, STAMPS_KEY};
 use crate::model::Time;
 use crate::wire::{headers, s2};
 use flate2::Compression;
@@ -218,7 +219,8 @@ impl System {
         let (mut metadata, names) = (options.metadata(), Vec::from_iter(extensions::supported()));
         if info.jetstream && !names.is_empty() {
             metadata.insert(extensions::SERVER_KEY.to_owned(), names.join(","));
-            metadata.insert(crate::jetstream::plan::peers::STAMPS_KEY.to_owned(), "1".to_owned());
+            metadata
+                .extend([STAMPS_KEY, DELETIONS_KEY].map(|key| (key.to_owned(), "1".to_owned())));
         }
         json::compact(&ServerInfo {
             name: &info.server_name,

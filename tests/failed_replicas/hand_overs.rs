@@ -8,28 +8,45 @@ use nats_testkit::nats;
 use serde_json::json;
 
 const COUNT: usize = 900;
+/// Of [`Cluster::with_accounts`].
+const SERVERS: usize = 5;
 
 impl Cluster {
-    /// Replaces the servers by empty ones, whose account `A` has the stream `S`.
+    /// Replaces the servers by empty ones, whose account `A` has the stream `S`. `n3` has no JetStream, and
+    /// `n4` is in another cluster.
     async fn with_accounts(&mut self) {
         self.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
-        for at in 0..3 {
-            let host = self.servers[at].0.host();
+        let mut hosts = Vec::from_iter(self.servers.drain(..).map(|it| it.0.host().clone()));
+        hosts.extend(["n3", "n4"].map(|name| self.world.add_host(name, 0)));
+        for (at, host) in hosts.into_iter().enumerate() {
             host.replace_disk(CrashFs::default());
+            let jetstream = if at < 3 { "jetstream { store_dir: /data }" } else { "" };
+            let cluster = match at {
+                4 => {
+                    "gateway { name: D, port: 7222, gateways: [{ name: C, url: nats://n1:7222 }] }"
+                }
+                _ => {
+                    "gateway { name: C, port: 7222 }
+                      cluster { name: C, port: 6222, routes: [nats://n0:6222, nats://n1:6222] }"
+                }
+            };
             let config = format!(
-                "server_name: n{at}, http_port: 8222, no_auth_user: a, jetstream {{ store_dir: /data }}
-                 cluster {{ name: C, port: 6222, routes: [nats://n0:6222, nats://n1:6222] }}
+                "server_name: n{at}, http_port: 8222, no_auth_user: a, system_account: SYS
+                 {jetstream}
+                 {cluster}
                  accounts {{
                    A {{ jetstream: on, users: [{{ user: a, password: a }}], mappings {{ 'mapped.*': 'S.$1' }}
                         exports: [{{ service: 'S.*' }}] }}
+                   SYS {{}}
                    B {{ users: [{{ user: b, password: b }}]
                         imports: [{{ service: {{ account: A, subject: 'S.*' }}, to: 'imported.*' }}] }}
                  }}"
             );
-            self.servers[at] = start_with(host.start(), config).await;
+            self.servers.push(start_with(host.start(), config).await);
         }
         self.world.sleep(SETTLE).await;
-        let config = json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3});
+        let config =
+            json!({"name": "S", "subjects": ["S.*"], "num_replicas": 3, "allow_direct": true});
         assert!(self.ask("$JS.API.STREAM.CREATE.S", config).await["error"].is_null());
     }
 
@@ -59,6 +76,11 @@ impl Cluster {
     }
 }
 
+/// Runs a client on each server.
+async fn on_all<F: Future>(client: impl Fn(usize) -> F) -> [F::Output; SERVERS] {
+    tokio::join!(client(0), client(1), client(2), client(3), client(4)).into()
+}
+
 #[test]
 fn each_message_is_stored_once_and_in_order_also_through_mappings_and_imports() {
     for (user, prefix) in [("a", "S"), ("a", "mapped"), ("b", "imported")] {
@@ -72,8 +94,8 @@ fn each_message_is_stored_once_and_in_order_also_through_mappings_and_imports() 
                 })
             };
             let step_downs = cluster.step_down_thrice("STREAM.LEADER.STEPDOWN.S");
-            let (a, b, c, ()) = tokio::join!(publish(0), publish(1), publish(2), step_downs);
-            for acks in [a, b, c] {
+            let (answers, ()) = tokio::join!(on_all(publish), step_downs);
+            for acks in answers {
                 let seqs: Vec<_> = acks
                     .iter()
                     .filter(|it| !it.body.is_empty())
@@ -83,7 +105,7 @@ fn each_message_is_stored_once_and_in_order_also_through_mappings_and_imports() 
                 assert!(seqs[0].is_some() && seqs.is_sorted(), "{prefix}: {seqs:?}");
             }
             let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
-            assert_eq!(info["state"]["messages"], 3 * COUNT, "{prefix}");
+            assert_eq!(info["state"]["messages"], SERVERS * COUNT, "{prefix}");
         });
     }
 }
@@ -92,7 +114,7 @@ fn each_message_is_stored_once_and_in_order_also_through_mappings_and_imports() 
 fn each_pull_gets_a_message() {
     with_uneven_cluster(async |cluster| {
         cluster.with_accounts().await;
-        cluster.send(&"PUB S.0 1\r\nx\r\n".repeat(3 * COUNT)).await;
+        cluster.send(&"PUB S.0 1\r\nx\r\n".repeat(SERVERS * COUNT)).await;
         let config = json!({"durable_name": "C", "ack_policy": "none"});
         cluster
             .ask("$JS.API.CONSUMER.CREATE.S.C", json!({"stream_name": "S", "config": config}))
@@ -103,11 +125,52 @@ fn each_pull_gets_a_message() {
             })
         };
         let step_downs = cluster.step_down_thrice("CONSUMER.LEADER.STEPDOWN.S.C");
-        let (a, b, c, ()) = tokio::join!(pull(0), pull(1), pull(2), step_downs);
-        let answers = [a, b, c];
+        let (answers, ()) = tokio::join!(on_all(pull), step_downs);
         let delivered =
             answers.iter().map(|all| all.iter().filter(|it| !it.body.is_empty()).count());
-        assert_eq!(Vec::from_iter(delivered), [COUNT; 3]);
+        assert_eq!(Vec::from_iter(delivered), [COUNT; SERVERS]);
+    });
+}
+
+#[test]
+fn each_get_and_purge_succeeds() {
+    with_uneven_cluster(async |cluster| {
+        cluster.with_accounts().await;
+        cluster.send(&"PUB S.0 1\r\nx\r\n".repeat(2)).await;
+        for request in ["STREAM.MSG.GET", "DIRECT.GET", "STREAM.PURGE"] {
+            let get = |at: usize| {
+                cluster.repeat(at, "a", move |n| {
+                    format!("PUB $JS.API.{request}.S r{at}.{n} 9\r\n{{\"seq\":2}}\r\n")
+                })
+            };
+            let step_downs = cluster.step_down_thrice("STREAM.LEADER.STEPDOWN.S");
+            let (answers, ()) = tokio::join!(on_all(get), step_downs);
+            let is_found = |it: &&nats::Message| {
+                it.body == b"x" || it.body.starts_with(b"{") && it.json()["error"].is_null()
+            };
+            let found = answers.iter().map(|all| all.iter().filter(is_found).count());
+            assert_eq!(Vec::from_iter(found), [COUNT; SERVERS], "{request}");
+        }
+    });
+}
+
+#[test]
+fn each_ack_that_asks_for_the_next_message_gets_one() {
+    with_uneven_cluster(async |cluster| {
+        cluster.with_accounts().await;
+        cluster.send(&"PUB S.0 1\r\nx\r\n".repeat(2 * COUNT)).await;
+        let config =
+            json!({"durable_name": "C", "ack_policy": "explicit", "ack_wait": 1_u64 << 42});
+        cluster
+            .ask("$JS.API.CONSUMER.CREATE.S.C", json!({"stream_name": "S", "config": config}))
+            .await;
+        let pull = |n| format!("PUB $JS.API.CONSUMER.MSG.NEXT.S.C r0.{n} 0\r\n\r\n");
+        let pulled = cluster.repeat(0, "a", pull).await;
+        let acks =
+            cluster.repeat(1, "a", |n| format!("PUB {} r1.{n} 4\r\n+NXT\r\n", pulled[n].reply));
+        let (next, ()) =
+            tokio::join!(acks, cluster.step_down_thrice("CONSUMER.LEADER.STEPDOWN.S.C"));
+        assert_eq!(next.iter().filter(|it| it.body == b"x").count(), COUNT);
     });
 }
 

@@ -5,6 +5,8 @@ mod admissions;
 mod backlogs;
 mod bad_disks;
 mod catch_ups;
+mod damaged_configs;
+mod deletions;
 mod failover;
 mod full_disks;
 mod hand_overs;
@@ -737,43 +739,6 @@ fn a_replica_gets_back_the_end_that_a_block_has_lost() {
             assert_eq!(cluster.stream(1).state().messages, 5 + u64::from(has_snapshot), "{len}");
         });
     }
-}
-
-#[test]
-fn the_table_replaces_the_damaged_configuration_of_an_only_copy() {
-    with_cluster(async |cluster| {
-        let at = leader(&cluster.create(1).await);
-        cluster.publish().await;
-        let disk = cluster.servers[at].0.host().disk();
-        disk.flip_bit(Path::new("/data/jetstream/$G/streams/S/meta.inf"), 0).unwrap();
-        cluster.restart(at).await;
-        assert_eq!(cluster.publish().await, Some(2));
-    });
-}
-
-#[test]
-fn the_table_replaces_damaged_times_of_creation() {
-    with_cluster(async |cluster| {
-        cluster.create(3).await;
-        cluster.publish().await;
-        let consumer = json!({"stream_name": "S", "config": {"durable_name": "C"}});
-        cluster.ask("$JS.API.CONSUMER.CREATE.S.C", consumer).await;
-        for file in ["meta.inf", "obs/C/meta.inf"] {
-            let path = Path::new("/data/jetstream/$G/streams/S").join(file);
-            // The field's name changes, and the file remains valid JSON.
-            cluster.servers[1].0.host().disk().flip_bit(&path, 4 * 8).unwrap();
-        }
-        for death in [Death::Kill, Death::PowerCut] {
-            cluster.servers[1].0.die(death);
-            cluster.restart(1).await;
-            let [sound, damaged] = [0, 1].map(|at| cluster.stream(at));
-            assert_eq!((damaged.created, damaged.state().messages), (sound.created, 1));
-            assert_eq!(
-                damaged.consumer("C").unwrap().created,
-                sound.consumer("C").unwrap().created
-            );
-        }
-    });
 }
 
 #[test]

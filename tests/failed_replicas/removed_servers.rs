@@ -11,10 +11,7 @@ fn a_stream_without_a_server_is_offline_and_can_be_deleted() {
         waits::begin(cluster, 3).await;
         let config = json!({"name": "T", "placement": {"tags": ["n2"]}});
         assert!(cluster.ask("$JS.API.STREAM.CREATE.T", config.clone()).await["config"].is_object());
-        let login = r#"CONNECT {"user":"admin","pass":"x"}"#;
-        let body = r#"{"peer":"n2"}"#;
-        let remove = format!("PUB $JS.API.SERVER.REMOVE r {}\r\n{body}\r\n", body.len());
-        let answer = cluster.exchange(0, 4222, &format!("{login}\r\nSUB r 1\r\n{remove}")).await;
+        let answer = cluster.operate("SERVER.REMOVE", json!({"peer": "n2"})).await;
         assert!(answer.contains(r#""success":true"#), "{answer}");
         for (request, body) in [("INFO", json!({})), ("PURGE", json!({})), ("UPDATE", config)] {
             let answer = cluster.ask(&format!("$JS.API.STREAM.{request}.T"), body).await;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 /// Starts a server of `size` that has a user in the system account, and logs to `/log`.
-async fn start(process: Process, size: usize) -> (Process, Server) {
+pub(super) async fn start(process: Process, size: usize) -> (Process, Server) {
     let name = process.host().name();
     let routes: Vec<_> = (0..size).map(|at| format!("nats://n{at}:6222")).collect();
     let config = format!(

@@ -163,6 +163,15 @@ impl Sublist {
         }
     }
 
+    /// Completes when this server knows the interest that another cluster has by now. The caller needs a timeout.
+    pub async fn flush_gateway(&self, cluster: &str) {
+        let gateway = self.interests().iter().find_map(|it| it.gateway_to(cluster));
+        if let Some(pong) = gateway.and_then(|it| it.owner()?.round_trip()) {
+            // A gateway that has closed brings nothing more.
+            let _ = pong.await;
+        }
+    }
+
     /// Has the queue groups of all accounts avoid the members behind each route to a server, until that route
     /// answers. It would take more than a minute to be closed as stale.
     pub fn avoid_server(&self, name: &str, tasks: &TaskScope) {

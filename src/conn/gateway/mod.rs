@@ -53,6 +53,7 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// Longest interval between PINGs, kept short because queue groups pick clusters by RTT.
 const PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
@@ -152,6 +153,10 @@ impl Owner for Gateway {
         let name =
             self.ctl().info.as_ref().map(|info| info.server_name.clone()).unwrap_or_default();
         ClientInfo { id: self.gid(), name, kind: "Gateway", ..ClientInfo::default() }
+    }
+
+    fn round_trip(&self) -> Option<oneshot::Receiver<()>> {
+        Some(self.request_pong())
     }
 
     fn slow_consumer(&self) {}

@@ -3,7 +3,7 @@
 use super::Gateway;
 use super::gossip::{ALL_SUBS_END, ALL_SUBS_START};
 use crate::broker::interest::{Announcer, Wish};
-use crate::broker::{Account, Kind};
+use crate::broker::{Account, Endpoint, Kind};
 use crate::wire::server_info::{ServerInfo, line};
 use arc_swap::ArcSwap;
 use data_encoding::BASE64;
@@ -92,5 +92,10 @@ impl Announcer for Audience {
         for links in [&self.inbound, &self.outbound] {
             links.load().iter().for_each(|link| self.introduce_to(link, account));
         }
+    }
+
+    fn gateway_to(&self, cluster: &str) -> Option<Arc<Endpoint>> {
+        let links = self.outbound.load();
+        links.iter().find(|link| link.cluster() == cluster).map(|link| link.endpoint.clone())
     }
 }

@@ -1,6 +1,6 @@
 //! Requests about the messages of a stream.
 
-use super::{Call, MSG_GET, Mode};
+use super::{Call, MSG_GET};
 use crate::base::json::{self, is_zero};
 use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
@@ -144,9 +144,7 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
     };
     let stream = call.account.stream(&call.name(3))?;
     let (group, is_alone) = (stream.group_for_reads(), !stream.is_replicated());
-    // A stream with one replica may have been deleted and created elsewhere while this server was down.
-    let may_be_replaced = || matches!(&call.mode, Mode::Clustered(it) if !it.follows_meta_leader());
-    if group.is_none() && !stream.is_in_touch() || asks && is_alone && may_be_replaced() {
+    if group.is_none() && !stream.is_in_touch() {
         return Err(errors::CLUSTER_NOT_AVAIL);
     }
     let own = group.clone();

@@ -199,6 +199,10 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     {
         cluster.meta.await_proposals(&account.account.name).await;
     }
+    let awaited = cluster::named_stream(&call).zip(request.queued);
+    if let (Mode::Clustered(cluster), Some((stream, queued))) = (&call.mode, awaited) {
+        cluster.meta.await_deletion(stream, queued).await;
+    }
     let mut outcome = dispatch(&mut call, route, lane);
     let awaited = call.awaited.take();
     if let Some(awaited) = awaited {
@@ -275,6 +279,7 @@ fn outcome_of(call: &Call<'_>, lane: ApiLane, answer: Answer) -> Outcome {
         },
         (Role::MetaLeader, Err(error)) if offline.contains(&error) => Outcome::Late(error),
         (Role::MetaLeader, Err(error)) if may_find_peers_soon(call, &error) => Outcome::Again,
+        (Role::MetaLeader, Err(error)) if may_reach_peers_soon(call, &error) => Outcome::Again,
         (_, answer) => Outcome::Answer(answer),
     }
 }
@@ -299,6 +304,14 @@ fn may_find_peers_soon(call: &Call<'_>, error: &errors::ApiError) -> bool {
     error.err_code == errors::cluster_no_peers("").err_code
         && call.request.tries < TRIES_MAX
         && matches!(&call.mode, Mode::Clustered(cluster) if cluster.meta.lacks_statsz())
+}
+
+/// Whether a deletion may have been refused only because a new meta leader has yet to hear all servers.
+fn may_reach_peers_soon(call: &Call<'_>, error: &errors::ApiError) -> bool {
+    const TRIES_MAX: u8 = 10;
+    error.err_code == errors::stream_offline_reason("").err_code
+        && call.name(1) == "DELETE"
+        && call.request.tries < TRIES_MAX
 }
 
 /// Handles a request again after a short delay, outside of its lane.

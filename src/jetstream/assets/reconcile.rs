@@ -251,6 +251,13 @@ impl Assets {
             }
             return delete_if_there(account, name);
         }
+        if assignment.group.deleting {
+            // The stream has stopped either way, and the sweep takes what is left of its files.
+            if let Err(e) = delete_if_there(account, name) {
+                self.warn(&account.account.name, name, &e);
+            }
+            return Ok(());
+        }
         let (is_in_files, offline) =
             (assignment.config.storage == StorageType::File, Offline::assigned(assigned));
         if account.stream(name).is_err() {
@@ -456,14 +463,18 @@ impl Assets {
                         .log
                         .warn(format_args!("  Error recreating stream {:?}: {e}", config.name));
                 }
-                // The table has the configuration for the only copy's messages.
-                Err(e)
-                    if self.saved_identity(&dir).is_some()
-                        && open::clear_damaged_config(account, &config.name) =>
-                {
-                    return replace_config(&e);
+                Err(e) if !open::clear_damaged_config(account, &config.name) => {
+                    return Err(errors::stream_create(e));
                 }
-                Err(e) => return Err(errors::stream_create(e)),
+                // The table has the configuration for the only copy's messages.
+                Err(e) if !may_be_stale => return replace_config(&e),
+                // Nothing tells whose messages these are.
+                Err(_) => {
+                    self.set_aside(account_name, &dir).map_err(errors::stream_create)?;
+                    let stream = open::create(account, assignment.running_config(), *created)?;
+                    stream.note_unknown_loss();
+                    return Ok(stream);
+                }
             }
             self.set_aside(account_name, &dir).map_err(errors::stream_create)?;
         } else if !is_new && group.peers.len() == 1 && config.storage == StorageType::File {
@@ -499,6 +510,7 @@ impl Assets {
     fn remove_stream(&self, account: &Arc<JsAccount>, gone: &StreamAssignment) {
         let name = &*gone.config.name;
         let responds = match account.stream(name) {
+            _ if gone.group.deleting => gone.group.preferred == self.node.id.to_string(),
             Ok(stream) => {
                 self.responds_to_deletion(stream.replica().and_then(|replica| replica.group()))
             }

@@ -1,7 +1,7 @@
 //! Streams with one replica, after a restart.
 //!
-//! The server's own meta log may still assign a stream that the cluster has deleted, or replaced,
-//! and no quorum of replicas would keep it from serving. Such streams therefore open once a meta
+//! The server's own meta log may still assign a stream that an operator has taken from it, or that upstream's meta
+//! leader has deleted, and no quorum of replicas would keep it from serving. Such streams therefore open once a meta
 //! leader has confirmed the table, or after [`CONFIRMATION_TIMEOUT`].
 
 use super::Assets;

@@ -8,6 +8,7 @@
 //! | [`errors`] | the errors of the API |
 //! | [`events`] | advisories under `$JS.EVENT.` |
 //! | [`footprint`] | what streams in memory really take |
+//! | [`holder`] | publishers wait while a leader hands over |
 //! | [`kept_reply`] | reply subjects that wait for their answer |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
 //! | [`log`] | the server's log: its syncs, and the output that waits for them |
@@ -28,6 +29,7 @@ pub mod deadlines;
 pub mod errors;
 pub mod events;
 pub mod footprint;
+pub mod holder;
 pub mod kept_reply;
 pub mod latencies;
 pub mod log;

@@ -89,7 +89,6 @@ pub use beats::Beats;
 pub(in crate::jetstream) use driver::Replicated;
 pub use driver::{Deferred, Driver, Role};
 pub use hand_over::{Drain, HandOver};
-pub use holds::Holder;
 pub(in crate::jetstream) use invariants::checked;
 pub use lifecycle::{Halt, ReplicaLifecycle, ReplicaState, Transition};
 pub use node::Node;

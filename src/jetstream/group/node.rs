@@ -2,13 +2,13 @@
 //! servers.
 
 use super::balance::Balance;
-use super::holds::HoldTable;
 use super::read_index::Rounds;
 use super::{Group, Groups, SharedLogs};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
 use crate::broker::{Account, Endpoint, Hears, Post, Posts, Requester, Subscription, service};
 use crate::jetstream::common::account::AccountContext;
+use crate::jetstream::common::holder::Holder;
 use crate::jetstream::context::Context;
 use crate::jetstream::events;
 use crate::jetstream::plan::desired::Stamp;
@@ -18,7 +18,7 @@ use crate::jetstream::plan::peers::{Peer, Peers};
 use crate::jetstream::plan::pulses::Pulses;
 use crate::model::Time;
 use crate::raft::wire::PeerId;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Asks all servers to publish their statistics.
@@ -39,9 +39,8 @@ pub struct Node {
     pub(super) shared_logs: OnceLock<Arc<SharedLogs>>,
     pub(super) requester: Arc<Requester>,
     pub(super) read_rounds: Rounds,
-    pub(super) holds: Mutex<HoldTable>,
-    /// How many holds no leader has ended in time.
-    pub holds_timed_out: AtomicU64,
+    /// The holds on this server.
+    pub holder: Arc<Holder>,
     pub(super) pulses: Mutex<Pulses>,
     /// Its part in balancing leaders.
     pub balance: Balance,
@@ -57,7 +56,12 @@ pub struct Node {
 
 impl Node {
     /// A node that knows only itself, as `own`.
-    pub fn new(ctx: &Arc<Context>, own: Peer, has_gateways: bool) -> Arc<Self> {
+    pub fn new(
+        ctx: &Arc<Context>,
+        own: Peer,
+        has_gateways: bool,
+        holder: Arc<Holder>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             ctx: ctx.clone(),
             id: ctx.peer_id(),
@@ -67,8 +71,7 @@ impl Node {
             shared_logs: OnceLock::new(),
             requester: Requester::new(&ctx.hub, Hears::Servers),
             read_rounds: Rounds::default(),
-            holds: Mutex::new(Rank::Leaf, HoldTable::new()),
-            holds_timed_out: AtomicU64::new(0),
+            holder,
             pulses: Mutex::new(Rank::Leaf, Pulses::default()),
             balance: Balance::new(has_gateways),
             migrations: Mutex::new(Rank::Leaf, SortedMap::new()),

@@ -104,9 +104,10 @@ impl SharedLogs {
         }
     }
 
-    /// Makes all changes so far durable. After an error, no later change is durable before them. Blocks.
-    pub fn sync(&self) {
-        _ = self.wal.sync();
+    /// Makes all changes so far durable, and returns whether they are. After an error, no later change is
+    /// durable before them. Blocks.
+    pub fn sync(&self) -> bool {
+        self.wal.sync().is_ok()
     }
 
     /// Removes the log of a group that does not run. Unless it `is_deleted`, a copy is set aside, whose

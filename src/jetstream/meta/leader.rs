@@ -65,7 +65,8 @@ impl Cluster {
     fn changes_of(&self, decide: Decision<'_>) -> Result<(u64, Vec<Change>), ApiError> {
         let meta = self.node.meta.lock();
         let proposed = meta.proposed.as_ref().ok_or(errors::CLUSTER_NOT_LEADER)?;
-        let changes = decide(&proposed.table)?;
+        let mut changes = decide(&proposed.table)?;
+        changes.retain(|change| !proposed.table.undoes_deletion(change));
         let (changes, unanswered) = self.planner().for_legacy_servers(&proposed.table, changes);
         for update in unanswered {
             let assets = self.assets.clone();

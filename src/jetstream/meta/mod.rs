@@ -7,6 +7,7 @@
 //! | `owner.rs` | applying the group's entries to the table |
 //! | `leader.rs` | proposing changes, with the decisions of `plan` |
 //! | `assignments.rs` | upstream's servers have their own consumers assigned and deleted |
+//! | `deletions.rs` | ending a deletion once its stream's servers have confirmed it |
 //! | `results.rs` | reports of assignments that a server failed to run |
 //! | `full_disks.rs` | leaving the lead of streams to servers with room |
 //! | `memory.rs` | holding back streams whose replica is short of memory |
@@ -14,6 +15,7 @@
 //! | `extension.rs` | a leaf node's part in the meta group of its hub |
 
 mod assignments;
+mod deletions;
 mod extension;
 mod full_disks;
 mod leader;
@@ -33,12 +35,13 @@ use crate::broker::fence::Fence;
 use crate::broker::{Arrival, Endpoint, Posts, Service, service};
 use crate::jetstream::assets::accounts::EnabledAccounts;
 use crate::jetstream::assets::{Accounts, Assets, CONFIRMATION_TIMEOUT, ELECTION_GRACE, TICK};
+use crate::jetstream::common::holder::Holder;
 use crate::jetstream::common::subjects::{
     CONSUMER_RECONCILE, CONSUMER_RESULT, META, META_INDEX, STREAM_RECONCILE, STREAM_RESULT,
 };
 use crate::jetstream::context::Context;
 use crate::jetstream::group::node::ASK_STATSZ;
-use crate::jetstream::group::{Balancer, Beats, Group, GroupSetup, Holder, Node, Owner, Pulser};
+use crate::jetstream::group::{Balancer, Beats, Group, GroupSetup, Node, Owner, Pulser};
 use crate::jetstream::plan::peers::Peer;
 use crate::jetstream::plan::table::Change;
 use crate::model::StorageType;
@@ -70,6 +73,8 @@ pub struct Setting {
     pub hub: HubLink,
     /// The server's accounts.
     pub accounts: Box<dyn Accounts>,
+    /// Has this server's publishers wait during hand-overs.
+    pub holder: Arc<Holder>,
     /// A tag prefix. The servers of a stream must have distinct tags with this prefix.
     pub unique_tag: String,
 }
@@ -101,8 +106,8 @@ pub struct Cluster {
 impl Cluster {
     /// A member that has yet to [`Cluster::start`].
     pub fn new(enabled: &Arc<EnabledAccounts>, setting: Setting) -> Arc<Self> {
-        let Setting { own, expected, has_gateways, hub, accounts, unique_tag } = setting;
-        let (ctx, node) = (&enabled.ctx, Node::new(&enabled.ctx, own, has_gateways));
+        let Setting { own, expected, has_gateways, hub, accounts, holder, unique_tag } = setting;
+        let (ctx, node) = (&enabled.ctx, Node::new(&enabled.ctx, own, has_gateways, holder));
         Arc::new_cyclic(|me: &Weak<Self>| Self {
             ctx: ctx.clone(),
             assets: Assets::new(&node, enabled, accounts),
@@ -174,6 +179,8 @@ impl Cluster {
         ] {
             self.node.subscribe(&self.endpoint, subject, subject);
         }
+        let own = [deletions::APPLIED, &self.node.id.0].concat();
+        self.node.subscribe(&self.endpoint, &own, deletions::APPLIED);
         group.begin();
         if is_new {
             group.campaign();
@@ -188,9 +195,6 @@ impl Cluster {
         self.ctx.tasks.spawn_abortable(Beats::run(self.node.clone()));
         self.ctx.tasks.spawn_abortable(Pulser::run(self.node.clone()));
         self.ctx.tasks.spawn_abortable(Balancer::run(self.node.clone()));
-        let assets = self.assets.clone();
-        let account = Box::new(move |name: &str| assets.server_accounts.get(name));
-        self.ctx.tasks.spawn_abortable(Holder::run(self.node.clone(), account));
         tokio::join!(
             self.assets.clone().run(),
             self.run_upkeep(),
@@ -281,6 +285,7 @@ impl Service for Cluster {
                     let index = self.node.committed_index().to_string();
                     self.node.post(posts, arrival.reply, b"", index.as_bytes());
                 }
+                deletions::APPLIED => self.confirm_applied(arrival),
                 USAGE => self.assets.take_usage(arrival),
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),
                 STREAM_RECONCILE | CONSUMER_RECONCILE if self.node.is_meta_leader() => {

@@ -166,6 +166,9 @@ impl Cluster {
             {
                 account.account.awaited_inboxes.announce(new.config.deliver_subject.as_bytes());
             }
+            if let Change::StreamUpdate(stream) = &change {
+                self.follow_deletion(stream, index);
+            }
             if is_live {
                 self.assets.apply_change(&change, &before);
             }
@@ -192,7 +195,7 @@ impl Cluster {
         }
     }
 
-    fn on_leader_change(&self, leader: Option<PeerId>, leading: bool, term: u64) {
+    fn on_leader_change(self: &Arc<Self>, leader: Option<PeerId>, leading: bool, term: u64) {
         let log = &self.ctx.hub.log;
         match leader {
             _ if leading => {
@@ -218,6 +221,8 @@ impl Cluster {
             self.node.request_statsz();
             self.publish_leader_elected();
             self.heal();
+            let (table, index) = (self.node.table(), self.node.applied_index());
+            table.all().for_each(|one| self.follow_deletion(&one.stream, index));
         }
     }
 

@@ -31,7 +31,7 @@ pub struct RaftGroup {
     /// The cluster of the servers.
     #[serde(skip_serializing_if = "is_zero")]
     pub cluster: String,
-    /// The preferred first leader.
+    /// The preferred first leader; at the end of a deletion in two steps, the server that answers.
     #[serde(skip_serializing_if = "is_zero")]
     pub preferred: String,
     /// The group grows: servers that join have no data yet.
@@ -43,6 +43,9 @@ pub struct RaftGroup {
     /// The target of a move or a change of replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub desired: Option<Desired>,
+    /// The stream's servers delete their copies; see [`super::deletion`].
+    #[serde(skip_serializing_if = "is_zero")]
+    pub deleting: bool,
 }
 
 impl RaftGroup {

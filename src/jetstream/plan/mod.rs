@@ -7,6 +7,7 @@
 //! | [`bounds`] | the sizes of configurations |
 //! | [`catalog`] | the configurations of an account's streams, with indexes |
 //! | [`consumer_config`] | defaults and checks of a consumer's configuration |
+//! | [`deletion`] | which deletions wait for their stream's servers |
 //! | [`desired`] | the target of a move or scaling |
 //! | [`extensions`] | the `ext.` keys in the metadata of streams and consumers |
 //! | [`identity`] | what tells a stream or consumer from its successor of the same name |
@@ -32,6 +33,7 @@ pub mod balance;
 pub mod bounds;
 pub mod catalog;
 pub mod consumer_config;
+pub mod deletion;
 pub mod desired;
 pub mod extensions;
 pub mod identity;

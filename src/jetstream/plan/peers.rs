@@ -16,6 +16,8 @@ const OWN_TRAFFIC: u64 = 4;
 
 /// The key in the metadata of a server that, as a stream's leader, stamps messages with their limits.
 pub const STAMPS_KEY: &str = "_nats.stamps";
+/// The key in the metadata of a server that takes part in [deletions in two steps](super::deletion).
+pub const DELETIONS_KEY: &str = "_nats.deletions";
 
 /// A server.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +50,8 @@ pub struct Peer {
     pub extensions: String,
     /// See [`STAMPS_KEY`].
     pub stamps_messages: bool,
+    /// See [`DELETIONS_KEY`].
+    pub confirms_deletions: bool,
 }
 
 impl Peer {
@@ -155,6 +159,7 @@ impl Peers {
             needs_system_traffic: server.jetstream && server.flags & OWN_TRAFFIC == 0,
             extensions: server.metadata.get(SERVER_KEY).cloned().unwrap_or_default(),
             stamps_messages: server.metadata.contains_key(STAMPS_KEY),
+            confirms_deletions: server.metadata.contains_key(DELETIONS_KEY),
             id: server.id,
             cluster: server.cluster,
             domain: server.domain,

@@ -200,6 +200,9 @@ impl Table {
     /// # Errors
     /// If the change makes it larger, and too large.
     pub fn check_size(&self, change: &Change) -> Result<(), ApiError> {
+        if matches!(change, Change::StreamUpdate(one) if one.group.deleting) {
+            return Ok(());
+        }
         let account = change.place().0;
         self.check_room(account, self.growth(change))?;
         self.size.check_tokens(account, self.token_growth(change))
@@ -253,9 +256,24 @@ impl Table {
         }
     }
 
+    /// The group of a stream whose deletion has begun.
+    pub fn deleting(&self, account: &str, stream: &str) -> Option<&RaftGroup> {
+        self.get(account, stream).map(|one| &one.stream.group).filter(|group| group.deleting)
+    }
+
+    /// Whether a change would bring back a part of a stream whose deletion has begun.
+    pub fn undoes_deletion(&self, change: &Change) -> bool {
+        let (account, name) = change.place();
+        !matches!(change, Change::StreamGone(_) | Change::ConsumerGone(_))
+            && self.deleting(account, name).is_some()
+    }
+
     /// Whether a client's request has overtaken this change, which a server has forwarded. It must
     /// be skipped: it would hit another stream of the name, or reserve storage without a check.
     pub fn is_overtaken(&self, change: &Change) -> bool {
+        if self.undoes_deletion(change) {
+            return true;
+        }
         let (Change::StreamUpdate(one) | Change::StreamGone(one)) = change else { return false };
         // A deletion by upstream's meta leader has only a part of the identity.
         let is_forwarded = one.subject.is_empty() && !one.sync.is_empty();

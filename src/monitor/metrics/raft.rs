@@ -21,7 +21,11 @@ pub fn write(assets: &Assets, text: &mut Text) {
     let help = "Groups that it has handed over for balance, or because of a cut link.";
     text.counter("nats_raft_leader_moves_total", help, cluster.node.balance.moves.load(Relaxed));
     let help = "Hand-overs whose publishers it has let go on before the next leader was ready.";
-    text.counter("nats_raft_hold_timeouts_total", help, cluster.node.holds_timed_out.load(Relaxed));
+    text.counter(
+        "nats_raft_hold_timeouts_total",
+        help,
+        cluster.node.holder.timed_out.load(Relaxed),
+    );
     let help = "Time from a leader's append of an entry to its commit.";
     let commits = [(Labels::default(), &ctx.latencies.commit)];
     text.histogram("nats_raft_commit_duration_seconds", help, &commits);

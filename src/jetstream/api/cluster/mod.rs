@@ -22,6 +22,8 @@ mod reminders;
 mod responder;
 pub(super) mod streams;
 
+pub(super) use responder::named_stream;
+
 use crate::base::disk::DiskUse;
 use crate::base::limits::QUEUED_PER_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
@@ -156,12 +158,6 @@ impl ClusterApi {
     /// The API of the server's cluster, if it is in one.
     pub fn of(ctx: &Context) -> Option<Arc<Self>> {
         ctx.cluster_api()
-    }
-
-    /// Whether this server hears a meta leader, and keeps up with it.
-    pub(super) fn follows_meta_leader(&self) -> bool {
-        let status = self.node.meta_group().map(|group| group.status());
-        status.is_some_and(|status| status.leader.is_some() && status.is_healthy)
     }
 
     /// Takes a request from the system account.

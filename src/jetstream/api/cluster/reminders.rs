@@ -9,13 +9,14 @@
 //! from anything but its own copy, nor twice.
 
 use super::ClusterApi;
-use super::responder::is_info;
+use super::responder::{HAND_OVER_TRIES, is_info};
 use crate::base::sorted::SortedMap;
 use crate::base::{Mono, json};
 use crate::jetstream::api::replay::letters_stream;
 use crate::jetstream::api::{AGAIN, Call, MSG_GET, Outcome, Place, Role, Route, respond, resume};
 use crate::jetstream::common::request::{ApiLane, Request, request_id};
 use crate::jetstream::consumer::StreamExt;
+use crate::jetstream::errors::CLUSTER_NOT_AVAIL;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::JsAccount;
 use serde::{Deserialize, Serialize};
@@ -136,6 +137,8 @@ impl ClusterApi {
             return role;
         };
         let group = self.responsible_group(call, route.place, lane);
+        let is_leaderless =
+            matches!(&role, Err(Outcome::Late(error)) if *error == CLUSTER_NOT_AVAIL);
         if let Some(group) = &group
             && let Some(ceded) = group.ceded_term()
         {
@@ -143,7 +146,8 @@ impl ClusterApi {
             // A change that began now might end after the transfer, without an answer. A further
             // step-down joins the hand-over.
             let waits = lane == ApiLane::Change && !route.kind.ends_with("stepdown");
-            if role.is_ok() && waits && self.all_take_reminders(group) {
+            let is_between = is_leaderless && call.request.tries < HAND_OVER_TRIES;
+            if (role.is_ok() || is_between) && waits && self.all_take_reminders(group) {
                 return Err(Outcome::Again);
             }
         }
@@ -156,9 +160,11 @@ impl ClusterApi {
                     &json::compact(&Reminder { id: id.to_owned(), ceded }),
                 );
             }
-            if let Some(group) = group {
-                self.keep_ignored(call, id, &group, lane);
-            }
+        }
+        if let Some(group) =
+            group.filter(|_| is_leaderless || matches!(role, Err(Outcome::Silence)))
+        {
+            self.keep_ignored(call, id, &group, lane);
         }
         role
     }

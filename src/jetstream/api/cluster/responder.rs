@@ -4,7 +4,7 @@ use super::ClusterApi;
 use crate::broker::fence::Fence;
 use crate::jetstream::api::consumers::read_creation;
 use crate::jetstream::api::replay::letters_stream;
-use crate::jetstream::api::{Call, Outcome, PREFIX, Place, Role, topic};
+use crate::jetstream::api::{Call, Outcome, PREFIX, Place, Role};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::ReplicaLifecycle;
@@ -12,10 +12,11 @@ use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::table::Table;
 use crate::model::Time;
+use crate::model::api::ApiRequest;
 
-/// A group has no leader for a moment while that moves. A request for information waits this many tries for the
-/// next one. Other requests must not: the last leader may have carried them out.
-const HAND_OVER_TRIES: u8 = 4;
+/// A group has no leader for a moment while that moves. A read waits this many tries for the next one.
+/// A change waits only on a server that has handed over: elsewhere, the last leader may have carried it out.
+pub(super) const HAND_OVER_TRIES: u8 = 4;
 
 impl ClusterApi {
     /// Why this server handles a request.
@@ -23,6 +24,9 @@ impl ClusterApi {
     /// # Errors
     /// The request's outcome, if it does not.
     pub(super) fn role(&self, call: &Call<'_>, place: Place) -> Result<Role, Outcome> {
+        if let Some(error) = self.pending_deletion(call) {
+            return Err(error.into());
+        }
         let headers = &call.request.headers;
         match place {
             Place::Meta => self.meta_role(),
@@ -96,9 +100,15 @@ impl ClusterApi {
     }
 
     fn stream_created(&self, call: &Call<'_>) -> Option<Time> {
-        let topic = topic(call.request.subject.strip_prefix(PREFIX)?);
-        let (account, name) = (&call.account.account.name, std::str::from_utf8(topic.line).ok()?);
+        let (account, name) = named_stream(call)?;
         self.read_latest_table(|table| Some(table.get(account, name)?.stream.created))
+    }
+
+    /// On the meta leader, the refusal of a request about a stream whose deletion has begun.
+    fn pending_deletion(&self, call: &Call<'_>) -> Option<ApiError> {
+        let (account, name) = named_stream(call)?;
+        let group = self.meta.read_proposed_table(|table| table.deleting(account, name).cloned());
+        group.ok()?.map(|group| self.meta.planner().pending_deletion(&group))
     }
 
     /// Without a meta leader, every server responds "temporarily unavailable".
@@ -233,7 +243,7 @@ impl ClusterApi {
             Some(group) => match who() {
                 Responder::Here => Ok(()),
                 Responder::Soon => Err(Outcome::Again),
-                Responder::Nobody if is_info(call) && call.request.tries < HAND_OVER_TRIES => {
+                Responder::Nobody if is_read(call) && call.request.tries < HAND_OVER_TRIES => {
                     Err(Outcome::Again)
                 }
                 Responder::NotOpen if !leaderless && group.has(self.node.id) && is_info(call) => {
@@ -279,9 +289,21 @@ impl Responder {
     }
 }
 
+/// The account and the stream that a request is about.
+pub(in crate::jetstream::api) fn named_stream<'a>(call: &Call<'a>) -> Option<(&'a str, &'a str)> {
+    let (_, names) = ApiRequest::parse(call.request.subject.strip_prefix(PREFIX)?)?;
+    Some((&call.account.account.name, str::from_utf8(names.stream).ok()?))
+}
+
 /// Whether the request is `STREAM.INFO` or `CONSUMER.INFO`, which do no harm if two servers answer.
 pub(super) fn is_info(call: &Call<'_>) -> bool {
     call.name(1) == "INFO"
+}
+
+/// Whether the request is one of those, or `STREAM.MSG.GET`.
+fn is_read(call: &Call<'_>) -> bool {
+    is_info(call)
+        || ApiRequest::MessageGet.names_in(&call.request.subject[PREFIX.len()..]).is_some()
 }
 
 /// Whether this server runs the stream that a `STREAM.INFO` request names.

@@ -136,12 +136,13 @@ pub fn propose_update(
     call.answer_later()
 }
 
-/// Removes a stream's assignment.
+/// Removes a stream's assignment, or has its servers delete it first.
 pub fn propose_delete(cluster: &ClusterApi, call: &Call<'_>, name: &str) -> Answer {
     let account = &call.account.account.name;
     cluster.meta.decide(|table| {
         let known = table.get(account, name).ok_or(errors::STREAM_NOT_FOUND)?;
-        Ok(vec![Change::StreamGone(with_request(call, StreamAssignment::clone(&known.stream)))])
+        let asked = with_request(call, StreamAssignment::clone(&known.stream));
+        Ok(vec![cluster.meta.planner().deletion(Arc::unwrap_or_clone(asked))?])
     })?;
     call.answer_later()
 }

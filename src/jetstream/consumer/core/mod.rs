@@ -391,6 +391,11 @@ impl Core {
         self.rest == StopReason::AckPending
     }
 
+    /// Whether a delivered message waits for its acknowledgement.
+    pub fn awaits_acks(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     /// What the pending messages count against the account, bytes.
     pub fn pending_memory(&self) -> usize {
         self.pending.len().saturating_sub(FREE_PENDING) * PENDING_COST

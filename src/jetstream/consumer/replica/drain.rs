@@ -3,8 +3,10 @@
 
 use super::Replica;
 use super::relay::Relay;
+use crate::broker::Subscription;
 use crate::jetstream::consumer::line_of;
 use crate::jetstream::group::HandOver;
+use std::sync::Arc;
 
 impl Replica {
     /// Ends early, with `None`, if the replica no longer leads.
@@ -15,16 +17,24 @@ impl Replica {
         let account = jetstream.account.clone();
         let lock = || Some(self.hold_role()).filter(|_| self.lifecycle.leads_until(hand_over));
         let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", stream.name, consumer.name);
-        if consumer.config().deliver_subject.is_empty() {
-            hand_over.hold(&account, std::slice::from_ref(&next)).await;
+        let (takes_acks, awaits_acks) = {
+            let state = consumer.state.lock();
+            (state.core.acknowledges(), state.core.awaits_acks())
+        };
+        let is_ack = |sub: &Arc<Subscription>| takes_acks && sub.subject().starts_with(b"$JS.ACK.");
+        let is_pulled = consumer.config().deliver_subject.is_empty();
+        let mut held = Vec::from_iter(is_pulled.then(|| next.clone()));
+        // The relay cannot pass on the acks that ask for a delivery.
+        if is_pulled || awaits_acks {
+            let subs = self.subs.lock().clone();
+            let acks = subs.iter().filter(|sub| is_ack(sub));
+            held.extend(acks.map(|sub| String::from_utf8_lossy(sub.subject()).into_owned()));
         }
-        let takes_acks = consumer.state.lock().core.acknowledges();
+        hand_over.hold(&account, &held).await;
         let acks = {
             let _leading = lock()?;
             let subs = self.subs.lock().clone();
-            let (acks, others): (Vec<_>, Vec<_>) = subs
-                .into_iter()
-                .partition(|it| takes_acks && it.subject().starts_with(b"$JS.ACK."));
+            let (acks, others): (Vec<_>, Vec<_>) = subs.into_iter().partition(is_ack);
             others.iter().for_each(|sub| account.sublist.withdraw(sub));
             acks
         };
