@@ -1,7 +1,9 @@
 //! A stream keeps its messages when it is scaled while servers are away.
 
-use super::{Cluster, MILLI, SETTLE, leader, start, with_uneven_cluster};
-use nats_server::base::sim::Death;
+use super::{Cluster, MILLI, SETTLE, leader, start, with_cluster_in, with_uneven_cluster};
+use nats_server::base::sim::{Death, Delay, Settings};
+use nats_server::jetstream::plan::table::Change;
+use nats_testkit::nats;
 use serde_json::json;
 
 impl Cluster {
@@ -17,6 +19,19 @@ impl Cluster {
 
     async fn start_again(&mut self, at: usize) {
         self.servers[at] = start(self.servers[at].0.host().start()).await;
+    }
+
+    /// Whether a server's meta log has the assignment that leaves it the only copy of the stream, or of its consumer.
+    fn has_logged_only_copy(&self, at: usize, of_consumer: bool) -> bool {
+        let jetstream = self.servers[at].1.jetstream().unwrap();
+        let entries = jetstream.cluster().unwrap().node.meta_group().unwrap().entries();
+        let mut changes =
+            entries.iter().flat_map(|it| it.entries()).map(|it| Change::decode(it.data));
+        changes.any(|change| match change {
+            Ok(Change::Consumer(it)) => of_consumer && !it.group.is_replicated(),
+            Ok(Change::StreamUpdate(it)) => !of_consumer && !it.group.is_replicated(),
+            _ => false,
+        })
     }
 
     async fn assert_scaled(&self, replicas: usize, messages: u64) {
@@ -76,6 +91,46 @@ fn an_only_copy_is_scaled_up_over_a_restart_of_its_server() {
             cluster.world.sleep(SETTLE).await;
             cluster.start_again(only).await;
             cluster.assert_scaled(3, 50).await;
+        });
+    }
+}
+
+#[test]
+fn an_only_copy_keeps_what_its_group_has_confirmed_last() {
+    for (of_consumer, delay) in (0..6).flat_map(|it| [(false, 2 * it), (true, 2 * it)]) {
+        let job = Delay { usual: 4 * MILLI, ..Delay::default() };
+        with_cluster_in(Settings { job, ..Settings::default() }, async move |cluster| {
+            let at = leader(&cluster.create(3).await);
+            let config =
+                json!({"durable_name": "C", "ack_policy": "explicit", "max_ack_pending": -1});
+            let consumer = json!({"stream_name": "S", "config": config});
+            cluster.ask("$JS.API.CONSUMER.CREATE.S.C", consumer).await;
+            let socket = cluster.client.env().net().connect(&format!("n{at}"), 4222).await.unwrap();
+            socket.write_all(b"CONNECT {\"verbose\":false}\r\nSUB r 1\r\n").await.unwrap();
+            cluster.begin_scaling(at, 1).await;
+            let (mut seen, mut chunk, mut left) = (Vec::new(), [0; 1 << 16], delay + 1);
+            while left > 0 {
+                let text = "PUB S r 0\r\n\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.C r 0\r\n\r\n";
+                socket.write_all(text.as_bytes()).await.unwrap();
+                cluster.world.sleep(MILLI).await;
+                if let Some(len) = cluster.world.timeout(MILLI / 100, socket.read(&mut chunk)).await
+                {
+                    seen.extend_from_slice(&chunk[..len.unwrap()]);
+                }
+                left -= u32::from(cluster.has_logged_only_copy(at, of_consumer));
+            }
+            cluster.restart(at).await;
+            let (delivered, acks): (Vec<_>, Vec<_>) =
+                nats::messages(&seen).into_iter().partition(|it| it.subject == "S");
+            let acked = acks.iter().filter(|it| !it.body.is_empty()).count() as u64;
+            let stream = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+            assert!(stream["state"]["messages"].as_u64() >= Some(acked), "{acked}: {stream}");
+            let (count, info) =
+                (delivered.len() as u64, cluster.ask("$JS.API.CONSUMER.INFO.S.C", json!({})).await);
+            assert!(
+                count > 0 && info["delivered"]["stream_seq"].as_u64() >= Some(count),
+                "{count}: {info}"
+            );
         });
     }
 }

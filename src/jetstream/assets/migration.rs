@@ -53,8 +53,7 @@ impl Default for Migrations {
 impl Migrations {
     /// Watches a group until it matches its assignment. `consumer` is empty for a stream.
     pub fn watch(&self, account: &str, stream: &str, consumer: &str) {
-        let [account, stream, consumer] = [account, stream, consumer].map(str::to_owned);
-        self.reassigned.lock().push(Asset { account, stream, consumer });
+        self.reassigned.lock().push(Asset::new(account, stream, consumer));
         self.wake.notify_one();
     }
 }
@@ -288,8 +287,8 @@ impl Assets {
         }
     }
 
-    /// Saves what only the group's log holds. A server that restarts with the final assignment of
-    /// a single peer never reads that log. Blocks.
+    /// Saves what only the group's log holds, which upstream's server would not read after a restart with
+    /// the final assignment. Blocks.
     fn save_asset(&self, local: &LocalGroup<'_>) -> io::Result<()> {
         let Asset { account, stream, consumer } = local.asset;
         let stream = self.account(account).and_then(|account| account.stream(stream).ok());

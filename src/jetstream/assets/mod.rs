@@ -10,6 +10,7 @@
 //! | `reconcile.rs` | bringing streams and consumers in line with the table |
 //! | `identity.rs` | what tells their folders from those of a successor |
 //! | `unconfirmed.rs` | streams with one replica wait for a meta leader after a restart |
+//! | `last_group.rs` | an only copy applies the log that a move or scaling has left |
 //! | `failures.rs` | assignments that this server could not carry out |
 //! | `orphans.rs` | streams on disk that the table does not assign to this server |
 //! | `migration.rs`, `legacy.rs` | the group leader's part in a move or scaling |
@@ -22,6 +23,7 @@ pub mod accounts;
 pub mod creation;
 mod failures;
 mod identity;
+mod last_group;
 mod legacy;
 mod migration;
 pub mod open;

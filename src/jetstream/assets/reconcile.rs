@@ -14,6 +14,7 @@ use crate::jetstream::plan::assignment::{
 };
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::meta_state::Previous;
+use crate::jetstream::plan::migration::Asset;
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::table::Change;
 use crate::jetstream::stream::losses::manifests;
@@ -140,6 +141,23 @@ impl Assets {
         }
         for consumer in assigned.consumers.values() {
             check(self.apply_consumer(&stream, consumer, None));
+        }
+    }
+
+    /// Reconciles one stream or consumer, without responding to any request. Blocks.
+    pub(super) fn reconcile_asset(self: &Arc<Self>, asset: &Asset) {
+        let _assigned = self.reconciling.lock();
+        let (table, account) = (self.node.table(), self.account(&asset.account));
+        let Some((known, account)) = table.get(&asset.account, &asset.stream).zip(account) else {
+            return;
+        };
+        let applied = match (known.consumers.get(&asset.consumer), account.stream(&asset.stream)) {
+            (Some(consumer), Ok(stream)) => self.apply_consumer(&stream, consumer, None),
+            (None, Ok(_)) if asset.consumer.is_empty() => self.apply_stream(&account, known, None),
+            _ => Ok(()),
+        };
+        if let Err(e) = applied {
+            self.warn(&asset.account, &asset.stream, &e);
         }
     }
 
@@ -300,6 +318,16 @@ impl Assets {
                 let assignment = &assignment.for_follower_of_restore();
                 let stream = self.open_stream(account, assignment, is_new)?;
                 account.insert(&stream);
+                if !is_new
+                    && let Some(group) =
+                        self.last_group(&account.stream_dir(name), &assignment.group)
+                {
+                    let last = Arc::new(StreamAssignment { group, ..assignment.without_request() });
+                    stream.join(&self.node, &last, false).map_err(errors::stream_create)?;
+                    let asset = Asset::new(assignment.account(), name, "");
+                    self.leave_last_group(stream.group(), asset);
+                    return Ok(());
+                }
                 stream.join(&self.node, assignment, is_new).map_err(errors::stream_create)?;
             }
             // Upstream's meta leader repeats the last request in each step of a migration.
@@ -630,6 +658,14 @@ impl Assets {
             }
         } else {
             let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.node.id));
+            let last = dir.as_ref().and_then(|dir| self.last_group(dir, &assignment.group));
+            if let Some(group) = last.filter(|_| !is_new) {
+                let last = Arc::new(ConsumerAssignment { group, ..assignment.without_request() });
+                consumer.join(&self.node, &last, false).map_err(errors::consumer_create)?;
+                let asset = Asset::new(assignment.account(), &stream.name, name);
+                self.leave_last_group(consumer.replica().and_then(|it| it.group()), asset);
+                return Ok(());
+            }
             consumer.join(&self.node, assignment, is_new).map_err(errors::consumer_create)?;
         }
         self.save_consumer_identity(&consumer, dir.as_deref(), own);

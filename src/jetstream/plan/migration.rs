@@ -195,3 +195,11 @@ pub struct Asset {
     #[serde(skip_serializing_if = "is_zero")]
     pub consumer: String,
 }
+
+impl Asset {
+    /// `consumer` is empty for a stream.
+    pub fn new(account: &str, stream: &str, consumer: &str) -> Self {
+        let [account, stream, consumer] = [account, stream, consumer].map(str::to_owned);
+        Self { account, stream, consumer }
+    }
+}

@@ -410,11 +410,12 @@ impl Replica {
         let old = self.lifecycle.take_group();
         if let Some(old) = &old {
             consumer.publish(|posts| _ = self.apply_entries(consumer, &old.unapplied(), posts));
+            // The log goes first, since a start would prefer it to what the consumer saves alone.
+            consumer.save_now()?;
+            old.delete();
             if self.leads() || !assignment.group.is_replicated() {
                 self.begin_leading(consumer, 0, &mut role);
             }
-            consumer.save_now()?;
-            old.delete();
         }
         if !assignment.group.is_replicated() {
             return Ok(());

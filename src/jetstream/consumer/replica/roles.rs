@@ -16,7 +16,7 @@ pub(super) fn leadership_change<'a>(account: &'a Arc<Account>, reply: &'a [u8]) 
 impl Replica {
     /// Prepares the consumer to deliver: from the committed state if it was a follower, else from
     /// its current position. It starts when the caller's hold ends. Returns the
-    /// statuses that end the previous leader's pull requests. Blocks.
+    /// statuses that end the previous leader's pull requests, or the output that has waited for a group which has ended. Blocks.
     pub(super) fn deliver(
         &self,
         consumer: &Arc<Consumer>,
@@ -40,7 +40,7 @@ impl Replica {
             was_follower.then(|| fresh_core(stream, account, &consumer.name, &config, found));
         let (core, group) = (core.transpose()?, self.group());
         let has_files = consumer.kept.lock().is_some();
-        let mut ended = Posts::default();
+        let (mut ended, mut has_left_group) = (Posts::default(), false);
         consumer.publish(|posts| {
             let state = &mut *consumer.state.lock();
             if let Some(core) = core {
@@ -53,7 +53,8 @@ impl Replica {
                 }
             }
             if let Some(mut proposals) = state.proposals.take() {
-                proposals.release(u64::MAX, posts);
+                has_left_group = group.is_none();
+                proposals.release(u64::MAX, if has_left_group { &mut ended } else { &mut *posts });
             }
             // In a group, the log keeps the state and tells the stream what is acknowledged.
             state.volatile = group.is_some() || !has_files;
@@ -84,6 +85,11 @@ impl Replica {
                 state.proposals.iter_mut().for_each(|proposals| proposals.guard_start());
             }
         });
+        // No log has what the released output tells.
+        if has_left_group && let Err(e) = consumer.save_now() {
+            consumer.warn_unsaved(&e);
+            return Ok(Posts::default());
+        }
         Ok(ended)
     }
 }
