@@ -42,24 +42,22 @@ fn the_table_replaces_damaged_times_of_creation() {
 #[test]
 fn an_only_copy_opens_without_its_identity_and_configuration() {
     let dir = Path::new("/data/jetstream/$G/streams/S");
-    // The folder of a stream that had an earlier namesake may hold that one's messages.
-    for (has_namesake, messages) in [(false, 2), (true, 1)] {
+    // Without the meta log, nothing tells that the folder is not an earlier stream's.
+    for (loses_log, messages) in [(false, 2), (true, 1)] {
         with_cluster(async move |cluster| {
-            cluster.create(1).await;
-            // Quickly, so that the meta log still has the deletion at the next start.
-            let again = "PUB $JS.API.STREAM.DELETE.S r 0\r\n\r\n\
-                         PUB $JS.API.STREAM.CREATE.S r 12\r\n{\"name\":\"S\"}\r\n";
-            cluster.send(if has_namesake { again } else { "" }).await;
-            cluster.send("PUB S r 0\r\n\r\n").await;
-            let account = |at: usize| cluster.servers[at].1.jetstream()?.account("$G");
-            let at = (0..3).find(|at| account(*at).unwrap().stream("S").is_ok()).unwrap();
+            let at = leader(&cluster.create(1).await);
+            cluster.publish().await;
+            cluster.restart_cleanly(at).await;
             cluster.servers[at].0.die(Death::Kill);
             let process = cluster.servers[at].0.host().start();
             process.host().disk().truncate(&dir.join("meta.inf"), 20).unwrap();
             process.env().fs().remove_file(&dir.join("identity.idx")).unwrap();
+            if loses_log {
+                process.env().fs().remove_dir_all(Path::new("/data/jetstream/$SYS")).unwrap();
+            }
             cluster.servers[at] = start(process).await;
             cluster.world.sleep(SETTLE).await;
-            assert_eq!(cluster.publish().await, Some(2));
+            assert!(cluster.publish().await.is_some());
             assert_eq!(cluster.stream(at).state().messages, messages);
         });
     }

@@ -132,11 +132,6 @@ impl WriteBehind {
         self.drain()
     }
 
-    /// Whether a queued write has failed. No later one is made.
-    pub fn has_failed(&self) -> bool {
-        self.0.queue.lock().failure.is_some()
-    }
-
     /// Makes the writes that are queued now. Blocks.
     fn drain(&self) -> io::Result<()> {
         if self.0.queue.lock().writes.is_empty() {

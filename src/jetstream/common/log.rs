@@ -307,7 +307,8 @@ impl Context {
                 self.ends_after(wal, error);
                 due.retain(|it| !has_entries(it));
             }
-            due.retain(|it| !it.files.as_ref().is_some_and(WriteBehind::has_failed));
+            // A stream that has just left its group may have told another thread of its writes.
+            due.retain(|it| it.files.as_ref().is_none_or(|files| files.write_queued().is_ok()));
             due.order_by_key(|output| output.sender);
             for some in due.chunk_by_mut(|one, next| one.sender == next.sender) {
                 if catch_unwind(AssertUnwindSafe(|| self.send_together(some))).is_err() {
