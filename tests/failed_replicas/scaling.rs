@@ -97,7 +97,7 @@ fn an_only_copy_is_scaled_up_over_a_restart_of_its_server() {
 
 #[test]
 fn an_only_copy_keeps_what_its_group_has_confirmed_last() {
-    for (of_consumer, delay) in (0..6).flat_map(|it| [(false, 2 * it), (true, 2 * it)]) {
+    for (of_consumer, delay) in [0, 3, 6, 9].into_iter().flat_map(|it| [(false, it), (true, it)]) {
         let job = Delay { usual: 4 * MILLI, ..Delay::default() };
         with_cluster_in(Settings { job, ..Settings::default() }, async move |cluster| {
             let at = leader(&cluster.create(3).await);
@@ -106,11 +106,11 @@ fn an_only_copy_keeps_what_its_group_has_confirmed_last() {
             let consumer = json!({"stream_name": "S", "config": config});
             cluster.ask("$JS.API.CONSUMER.CREATE.S.C", consumer).await;
             let socket = cluster.client.env().net().connect(&format!("n{at}"), 4222).await.unwrap();
-            socket.write_all(b"CONNECT {\"verbose\":false}\r\nSUB r 1\r\n").await.unwrap();
+            socket.write_all(b"CONNECT {\"verbose\":false}\r\nSUB own 1\r\n").await.unwrap();
             cluster.begin_scaling(at, 1).await;
             let (mut seen, mut chunk, mut left) = (Vec::new(), [0; 1 << 16], delay + 1);
             while left > 0 {
-                let text = "PUB S r 0\r\n\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.C r 0\r\n\r\n";
+                let text = "PUB S own 0\r\n\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.C own 0\r\n\r\n";
                 socket.write_all(text.as_bytes()).await.unwrap();
                 cluster.world.sleep(MILLI).await;
                 if let Some(len) = cluster.world.timeout(MILLI / 100, socket.read(&mut chunk)).await

@@ -22,7 +22,7 @@ crate::cases! {
     library the_only_block_is_gone => ["TestFileStoreRemoveMsgBlockFirst"],
     library a_removed_block_is_back => ["TestFileStoreRemoveMsgBlockLast"],
     library the_last_sequence_is_in_the_index => ["TestFileStoreRecoverDoesNotResetStreamState"],
-    library nothing_is_added_for_what_limits_removed => ["TestFileStoreRemoveLastNoDoubleTombstones"],
+    library the_last_message_gets_one_tombstone_when_it_expires => ["TestFileStoreRemoveLastNoDoubleTombstones"],
 }
 
 fn a_first_sequence() {
@@ -257,14 +257,14 @@ fn the_last_sequence_is_in_the_index() {
     });
 }
 
-fn nothing_is_added_for_what_limits_removed() {
+fn the_last_message_gets_one_tombstone_when_it_expires() {
     crate::exercises!("gap_areas", "1.7");
     let config = StreamConfig { max_age: GoDuration(1_000_000_000), ..subjects(&["*"]) };
     let mut stream = Stream::new(&config, 100_000);
     stream.put("A", b"hello");
     stream.wait(2_000_000_000);
     assert_eq!(stream.span(), (0, 2, 1));
-    assert!(stream.block_len(1) <= 36, "no tombstone beside the record");
+    assert_eq!(stream.block_len(1), 36 + 30, "the record and one tombstone");
     assert_eq!(stream.store.blocks(), 1);
     stream.stays();
 }
