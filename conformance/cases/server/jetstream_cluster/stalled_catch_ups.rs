@@ -144,7 +144,11 @@ async fn the_stream_is_deleted_meanwhile(cx: Cx) {
     cluster.stop(1).await;
     cluster.stop(0).await;
     cluster.leader().await;
-    let js = cluster.js(3).await;
+    // By the deviation `deletion-waits`, only the purge of its account deletes it without those two.
+    let (js, deletion) = match cx.on_upstream() {
+        true => (cluster.js(3).await, "STREAM.DELETE.S"),
+        false => (cluster.sys(3).await, "ACCOUNT.PURGE.$G"),
+    };
     let is_gone = async || {
         cluster.copy(2, "S").await.is_null()
             && member(&cluster, 2, &group).await.is_null()
@@ -152,7 +156,7 @@ async fn the_stream_is_deleted_meanwhile(cx: Cx) {
             && !messages_dir(&cluster, 2, "S").exists()
     };
     eventually(ELECTION, async || {
-        js.soon("STREAM.DELETE.S", Value::Null).await;
+        js.soon(deletion, Value::Null).await;
         is_gone().await
     })
     .await;

@@ -174,8 +174,18 @@ async fn a_cluster_is_down(cx: Cx) {
     assert_eq!(code("STREAM.INFO.gone").await, 10118);
     assert_eq!(code("CONSUMER.INFO.gone.c").await, 10119);
     js.ask("CONSUMER.DELETE.gone.c", Value::Null).await;
-    js.ask("STREAM.DELETE.gone", Value::Null).await;
-    assert_eq!(code("STREAM.INFO.gone").await, 10059);
+    let deletion_gets = async |wanted: u64| {
+        let answer = async || js.soon("STREAM.DELETE.gone", Value::Null).await.unwrap_or_default();
+        eventually(ELECTION, async || answer().await["error"]["err_code"] == wanted).await;
+    };
+    if cx.on_upstream() {
+        js.ask("STREAM.DELETE.gone", Value::Null).await;
+        assert_eq!(code("STREAM.INFO.gone").await, 10059);
+    } else {
+        // The deviation `deletion-waits`.
+        deletion_gets(10194).await;
+    }
     launch(&mut servers, 3..5).await;
     active(5).await;
+    deletion_gets(10059).await;
 }

@@ -11,6 +11,7 @@ use crate::cases::server::jetstream_cluster::cluster::{
 use crate::cases::server::jetstream_cluster::js::{
     Js, consumer, next_json, sequences, stream, with,
 };
+use crate::cases::server::jetstream_cluster::replicas::hand_lead;
 use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
@@ -318,12 +319,14 @@ async fn orphans_are_kept(cx: Cx) {
     // The leader's log still has the deletion of an earlier stream of this name.
     placed(&js, "kept", 1, tags(&["S-2"])).await;
     js.ask("STREAM.DELETE.kept", Value::Null).await;
-    for stream in ["kept", "orphan"] {
-        js.stream(stream, 1, tags(&["S-2"])).await;
+    for (stream, replicas, placement) in [("kept", 1, tags(&["S-2"])), ("orphan", 3, json!({}))] {
+        js.stream(stream, replicas, placement).await;
         js.publish_many(stream, 5).await;
     }
+    hand_lead(&js, "orphan", 0).await;
+    servers.same("orphan", 3).await;
     servers.stop(2).await;
-    js.await_answer("STREAM.LIST", |list| list["missing"][1].is_string()).await;
+    js.await_answer("STREAM.LIST", |list| list["missing"][0].is_string()).await;
     js.ask("STREAM.DELETE.orphan", Value::Null).await;
     let store = servers.store(2);
     let meta = store.join("$SYS/_js_/_meta_");
