@@ -56,7 +56,8 @@ impl Scenario {
         }
         if matches!(self.load, Load::Mqtt(_)) {
             lanes.push(Lane::OursMqtt5);
-            lanes.extend(args.mosquitto.is_some().then_some(Lane::Mosquitto));
+            let has_mosquitto = args.mosquitto.is_some() && self.settings.nodes() == 1;
+            lanes.extend(has_mosquitto.then_some(Lane::Mosquitto));
         }
         if matches!(
             self.settings,

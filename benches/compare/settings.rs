@@ -42,6 +42,8 @@ pub enum Settings {
     Mqtt,
     /// MQTT with the default limits, under which upstream has only 1,000 subscriptions with QoS 1.
     MqttDefaults,
+    /// MQTT on three servers. Clients connect to the first.
+    MqttCluster,
     /// Three servers with JetStream; those that `upstream` lists are upstream's in every lane.
     Cluster {
         sync_interval: &'static str,
@@ -67,7 +69,7 @@ impl Settings {
     pub fn nodes(self) -> usize {
         match self {
             Settings::Route | Settings::Leaf => 2,
-            Settings::Cluster { .. } => 3,
+            Settings::Cluster { .. } | Settings::MqttCluster => 3,
             Settings::Shape(setup) => setup.nodes,
             _ => 1,
         }
@@ -92,7 +94,7 @@ impl Settings {
                 Target { login: Some(login(2)), ..last.clone() }
             }
             Settings::Mqtt | Settings::MqttDefaults => Target::plain(ports.other),
-            Settings::Shape(_) => Target::plain(ports.edge),
+            Settings::Shape(_) | Settings::MqttCluster => Target::plain(ports.edge),
             _ => last.clone(),
         }
     }
@@ -144,6 +146,10 @@ impl Settings {
             Settings::Mqtt => mqtt(other) + &jetstream(folder, ""),
             Settings::MqttDefaults => {
                 format!("{}jetstream {{ store_dir: {:?} }}\n", mqtt(other), folder.join("store"))
+            }
+            Settings::MqttCluster => {
+                let mqtt = format!("mqtt {{ listen: '{}' }}\n", ports[node].edge);
+                cluster(ports, node) + &mqtt + &jetstream(folder, "")
             }
             Settings::Cluster { sync_interval, .. } => {
                 cluster(ports, node) + &jetstream(folder, sync_interval)

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::consumer::{Kind, Readers, consumer};
 use super::messages::{Run, SIZE, timed};
-use super::requester::{Ask, Pace, Requests};
-use super::stream::{LOAD, Stream};
+use super::requester::{Ask, Pace, Requests, fill};
+use super::stream::{BUCKET, LOAD, Stream};
 use super::{Load, idle};
 use crate::Result;
 use crate::measure::once;
@@ -19,6 +19,7 @@ use crate::scenario::{self, Scenario, apart};
 use crate::server::Server;
 use crate::settings::{FIRST, Settings};
 
+const SECOND: &str = "n1";
 const IDLE_GROUPS: usize = 1000;
 /// How long a cluster may take to form, or a group to elect a leader.
 const ELECTION: Duration = Duration::from_secs(30);
@@ -50,6 +51,7 @@ pub fn scenarios() -> Vec<Scenario> {
     let (usual, always) =
         (mixed(&[]), Settings::Cluster { sync_interval: "always", upstream: &[] });
     let work = |retention, batch| Load::Work(Work { retention, batch });
+    let get = |in_flight, is_leader| Load::ReplicatedGet { in_flight, is_leader };
     let idle = Load::IdleGroups { rows: ["groups-made", "groups-idle"] };
     [
         ("publish-1000", "1,000 in flight, 128 B", usual, bulk),
@@ -58,6 +60,10 @@ pub fn scenarios() -> Vec<Scenario> {
         ("publish-64x1", "64 clients with 1 each", usual, publish(1, 64, 1, 128)),
         ("streams-10", "10 streams with 100 in flight each", usual, spread(10)),
         ("streams-100", "100 streams with 10 in flight each", usual, spread(100)),
+        ("get-64", "KV get at a follower, 64 in flight", usual, get(64, false)),
+        ("get-1", "KV get at a follower, 1 in flight", usual, get(1, false)),
+        ("get-64-leader", "KV get at the leader, 64 in flight", usual, get(64, true)),
+        ("get-1-leader", "KV get at the leader, 1 in flight", usual, get(1, true)),
         ("always-1000", "sync always, 1,000 in flight", always, bulk),
         ("always-1", "sync always, 1 in flight", always, lone),
         ("always-streams", "sync always, 100 streams", always, spread(100)),
@@ -91,13 +97,23 @@ pub fn publish(run: &Run, publishers: Publishers) -> Result<Sample> {
     let mut api = Api::connect(&run.server.target)?;
     api.all(streams[1..].iter().map(Stream::creation))?;
     if let [stream] = &streams[..] {
-        retry(run.server, |api| lead(api, stream))?;
+        retry(run.server, |api| lead(api, stream, FIRST))?;
     }
     let all_current = |api: &mut Api| streams.iter().try_for_each(|s| current(api, s).map(drop));
     retry(run.server, all_current)?;
     let sample = run.requests(&mut api, &streams, (clients, in_flight), Ask::Publish(size))?;
     retry(run.server, all_current)?;
     Ok(sample)
+}
+
+/// Reads the keys of a bucket at the first server, which leads it only if it `is_leader`.
+pub fn get(run: &Run, in_flight: usize, is_leader: bool) -> Result<Sample> {
+    let bucket = Stream { replicas: 3, ..BUCKET };
+    retry(run.server, |api| bucket.create(api))?;
+    retry(run.server, |api| lead(api, &bucket, if is_leader { FIRST } else { SECOND }))?;
+    fill(&run.server.target, &bucket, bucket.subjects, SIZE)?;
+    retry(run.server, |api| current(api, &bucket).map(drop))?;
+    run.requests(&mut Api::connect(&run.server.target)?, &[bucket], (1, in_flight), Ask::Get)
 }
 
 /// Like [`publish`], on a single server with a client for each stream.
@@ -112,7 +128,7 @@ pub fn spread_alone(run: &Run, count: usize) -> Result<Sample> {
 pub fn work(run: &Run, Work { retention, batch }: Work) -> Result<Sample> {
     let (stream, target) = (Stream { replicas: 3, retention, ..LOAD }, &run.server.target);
     retry(run.server, |api| stream.create(api))?;
-    retry(run.server, |api| lead(api, &stream))?;
+    retry(run.server, |api| lead(api, &stream, FIRST))?;
     let size = batch.unwrap_or(250);
     let readers = Readers::start(target, 1, Kind::PullAckBy(size), None)?;
     let info = format!("CONSUMER.INFO.{}.{}", stream.name, consumer(0, 1));
@@ -160,23 +176,30 @@ fn current(api: &mut Api, stream: &Stream) -> Result<Value> {
     }
 }
 
-/// Fails unless the first server leads the stream, and asks that it does.
-fn lead(api: &mut Api, stream: &Stream) -> Result<()> {
-    if current(api, stream)? == FIRST {
+/// Fails unless `server` leads the stream, and asks that it does.
+fn lead(api: &mut Api, stream: &Stream, server: &str) -> Result<()> {
+    if current(api, stream)? == server {
         return Ok(());
     }
-    let body = json!({ "placement": { "preferred": FIRST } });
+    let body = json!({ "placement": { "preferred": server } });
     api.request(&format!("STREAM.LEADER.STEPDOWN.{}", stream.name), &body)?;
-    Err("the first server does not lead".into())
+    Err(format!("{server} does not lead"))
 }
 
-/// Repeats requests that a cluster refuses or leaves unanswered during an election.
+/// Like [`after_election`], with a new connection for each attempt.
 fn retry(server: &Server, requests: impl Fn(&mut Api) -> Result<()>) -> Result<()> {
-    let begun = Instant::now();
-    loop {
+    after_election(|| {
         let mut api = Api::connect(&server.target)?;
         api.set_patience(Duration::from_secs(1))?;
-        match requests(&mut api) {
+        requests(&mut api)
+    })
+}
+
+/// Repeats what a cluster refuses or leaves unanswered during an election.
+pub fn after_election(attempt: impl Fn() -> Result<()>) -> Result<()> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
             Err(_) if begun.elapsed() < ELECTION => sleep(Duration::from_millis(100)),
             outcome => return outcome,
         }

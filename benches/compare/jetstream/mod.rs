@@ -39,6 +39,8 @@ pub enum Load {
     Idle { rows: [&'static str; 2] },
     /// Publishes to streams with three replicas.
     Replicated(cluster::Publishers),
+    /// Reads keys of a bucket with three replicas, at its leader or at a follower.
+    ReplicatedGet { in_flight: usize, is_leader: bool },
     /// Publishes with ids to a stream with three replicas, whose consumer pulls and acknowledges.
     Work(cluster::Work),
     /// Streams with three replicas and nothing to do.
@@ -67,6 +69,9 @@ impl Load {
             Load::Restart { rows } => return restart::run(args, server, rows),
             Load::Idle { rows } => return idle::run(server, rows),
             Load::Replicated(publishers) => cluster::publish(&run, publishers),
+            Load::ReplicatedGet { in_flight, is_leader } => {
+                cluster::get(&run, in_flight, is_leader)
+            }
             Load::Work(work) => cluster::work(&run, work),
             Load::IdleGroups { rows } => return cluster::idle(server, rows),
         };
