@@ -1,6 +1,6 @@
 //! A consumer with an extension, its publisher and its workers, and the checks of their promises.
 
-use crate::client::{Client, Refusal};
+use crate::client::{Client, NO_MESSAGE, Refusal};
 use crate::context::{Checked, PATIENCE, Phase, SECOND, Sim};
 use crate::ensure;
 use crate::plan::Extension;
@@ -12,7 +12,6 @@ use std::rc::Rc;
 
 const KEYS: u64 = 4;
 const WORKERS: usize = 3;
-const NO_MESSAGE: u64 = 10037;
 /// A duplicate window that outlasts every run.
 const HOUR_NS: u64 = 3_600_000_000_000;
 

@@ -29,6 +29,8 @@ pub struct Ledger {
     pub acknowledged: BTreeSet<u64>,
     /// Successful writes that expected a key's last sequence: that one, and the id written.
     swaps: Vec<(u64, u64)>,
+    /// Writes that were refused for the sequence that they expected: that one, the id, and the ids sent by then.
+    refused: Vec<(u64, u64, u64)>,
     /// What the current consumer has delivered, and for what it has confirmed an ack.
     pub delivered: BTreeSet<u64>,
     pub done: BTreeSet<u64>,
@@ -112,8 +114,32 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks that no write came between a swap and the sequence that it expected.
+    /// Records that a write was told of another last sequence than it `expected`.
+    pub fn refuse_swap(&mut self, id: u64, expected: u64) {
+        self.refused.push((expected, id, self.last_id));
+    }
+
+    /// Checks that no write came between a swap and the sequence that it expected, and that one did before
+    /// each refusal. With the checks of order and of gets, that makes the history of each key linearizable:
+    /// the sequences name the order that a checker would have to search for.
     pub fn check_swaps(&self) -> Checked {
+        for &(expected, id, last_sent) in &self.refused {
+            let (Seen { id_at, seq_of }, mark) = (&self.seen[0], &self.mark);
+            let seq = seq_of.get(&id);
+            ensure!(seq.is_none(), "swap", "{mark} refused message {id}, and has it at {seq:?}");
+            let next = id_at.range(expected + 1..).find(|(_, other)| **other % KEYS == id % KEYS);
+            // The history of a key may be gone in part.
+            let has_gap = |to: u64| (expected + 1..to).any(|seq| !id_at.contains_key(&seq));
+            let is_due = match next {
+                Some((seq, other)) => *other <= last_sent || has_gap(*seq),
+                None => has_gap(self.last_seq()),
+            };
+            ensure!(
+                is_due,
+                "swap",
+                "{mark} refused message {id}, though its key was at {expected}"
+            );
+        }
         for &(expected, id) in &self.swaps {
             let Seen { id_at, seq_of } = &self.seen[0];
             let before = id_at.range(..seq_of[&id]).rfind(|(_, other)| *other % KEYS == id % KEYS);

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const CONSUMER_NOT_FOUND: u64 = 10014;
+const WRONG_LAST_SEQUENCE: u64 = 10071;
 const CONSUMER_EXISTS: u64 = 10148;
 
 /// A client of a family.
@@ -108,6 +109,12 @@ impl User {
             self.sim.trace(format_args!("{} message {id} is acknowledged: {ack}", family.mark()));
             family.ledger.borrow_mut().acknowledge(id, seq, floor, expected)?;
             self.sim.world.count("acknowledged");
+        }
+        if let (Err(Refusal::Error(WRONG_LAST_SEQUENCE, _)), Some(expected)) = (&answer, expected)
+            && family.counts(epoch)
+        {
+            family.ledger.borrow_mut().refuse_swap(id, expected);
+            self.sim.world.count("refused swap");
         }
         Ok(answer.map(drop))
     }

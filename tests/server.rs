@@ -13,6 +13,7 @@ mod extensions;
 mod grants;
 mod guards;
 mod inputs;
+mod leaf_cluster;
 mod manual;
 mod metrics;
 mod migration_check;

@@ -2,6 +2,7 @@
 
 use super::model::Rules;
 use super::{Author, STREAM, unserved};
+use crate::client::{NO_MESSAGE, Refusal};
 use crate::context::{Checked, Failure, SECOND};
 use crate::ensure;
 use crate::family::members;
@@ -58,12 +59,18 @@ impl Author {
         Ok(())
     }
 
-    /// Any replica may answer, and it may lag. But it has no other message at a sequence.
+    /// Any replica may answer, and it has what was acknowledged.
     pub(super) async fn get_directly(&mut self) -> Checked {
         let seq = self.model.last_seq.saturating_sub(self.sim.world.below(10)).max(1);
         let (to, request) =
             (format!("$JS.API.DIRECT.GET.{STREAM}"), json!({"seq": seq}).to_string());
-        if let Ok(message) = self.client.request(&to, "", request.as_bytes(), SECOND).await {
+        let answer = self.client.request(&to, "", request.as_bytes(), SECOND).await;
+        if let Err(Refusal::Error(NO_MESSAGE, _)) = answer {
+            self.model.age(self.sim.now(), self.sim.clock_skew());
+            let is_kept = self.model.messages.get(&seq).is_some_and(|it| !it.may_have_expired);
+            ensure!(!is_kept, "stale read", "a direct get finds no message {seq} in {STREAM}");
+        }
+        if let Ok(message) = answer {
             let subject = message.headers.lines().find_map(|it| it.strip_prefix("Nats-Subject: "));
             self.check_message(seq, subject.unwrap_or_default(), Some(&message.body))?;
             self.sim.world.count("content: direct get");

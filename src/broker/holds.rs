@@ -1,12 +1,15 @@
 //! Subjects whose publishers wait for a moment, while their subscriber moves to another server.
 //!
 //! The messages wait where they enter, in the input of a client or leaf node. So none is copied, doubled or
-//! overtaken. A hold is a subscription that takes nothing, which also keeps the interest of leaf nodes.
+//! overtaken. Those that the server publishes itself have no such input, so the hold keeps them.
+//! A hold is a subscription that takes nothing, which also keeps the interest of leaf nodes.
 
 use super::batch::Publisher;
 use super::rounds::{Rounds, UnderWay};
 use super::{Account, Arrival, Endpoint, Hub, Posts, Service, Subscription, service};
 use crate::base::changes::{self, Changes};
+use crate::base::lock::{Mutex, Rank};
+use crate::base::sorted::SortedMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -14,31 +17,48 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 const SID: &[u8] = b"a hold";
 /// The most subjects that a message is followed to, through mappings and imports.
 const SEARCH_MAX: usize = 64;
+/// How often an ending hold delivers what has come while it delivered.
+const LAST_ROUNDS: usize = 8;
 
 /// The holds of a server.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Holds {
     count: AtomicUsize,
     ended: AtomicU64,
     changes: Changes,
     /// The reads of clients and leaf nodes. One looks for holds only when it begins.
     pub(super) reads: Rounds,
+    /// The server's own messages that wait, by the id of their hold's endpoint.
+    kept: Mutex<SortedMap<u64, Posts>>,
+}
+
+impl Default for Holds {
+    fn default() -> Self {
+        Self {
+            count: AtomicUsize::new(0),
+            ended: AtomicU64::new(0),
+            changes: Changes::default(),
+            reads: Rounds::default(),
+            kept: Mutex::new(Rank::Leaf, SortedMap::new()),
+        }
+    }
 }
 
 /// Tells a read that the server has holds. It is the number of those that had ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Holding(u64);
 
-/// Holds subjects of an account until it is dropped.
+/// Holds subjects of an account until it is dropped, which must not happen within a delivery.
 #[derive(Debug)]
 pub(crate) struct Hold {
     hub: Arc<Hub>,
     pub account: Arc<Account>,
     subs: Vec<Arc<Subscription>>,
-    _subscriber: (Arc<Nobody>, Arc<Endpoint>),
+    endpoint: Arc<Endpoint>,
+    _subscriber: Arc<Nobody>,
 }
 
-/// Gets the messages that cannot wait: those of other servers, and this one's own.
+/// Gets the messages that cannot wait: those of other servers.
 #[derive(Debug)]
 struct Nobody;
 
@@ -52,6 +72,19 @@ impl Holds {
     pub(super) fn holding(&self) -> Option<Holding> {
         let ended = self.ended.load(Ordering::SeqCst);
         (self.count.load(Ordering::SeqCst) > 0).then_some(Holding(ended))
+    }
+
+    /// Has `keep` add a message of `poster` to those that wait, if its subject is held. Returns whether it is.
+    #[cold]
+    pub(super) fn defer(
+        &self,
+        poster: &Endpoint,
+        (account, subject, maps): (&Arc<Account>, &[u8], bool),
+        keep: impl FnOnce(&mut Posts),
+    ) -> bool {
+        let hold = hold_of(account, subject, maps).and_then(|sub| sub.endpoint().upgrade());
+        let Some(id) = hold.map(|hold| hold.id).filter(|id| *id != poster.id) else { return false };
+        self.kept.lock().get_mut(&id).map(keep).is_some()
     }
 }
 
@@ -67,14 +100,31 @@ impl Hold {
         let subs: Vec<_> = subjects.iter().map(subscription).collect();
         let coming = subs.iter().filter_map(|sub| account.sublist.coming(sub.clone()).ok());
         account.sublist.apply(&mut coming.collect());
+        hub.holds.kept.lock().insert(endpoint.id, Posts::default());
         hub.holds.count.fetch_add(1, Ordering::SeqCst);
-        let hold = Self { hub: hub.clone(), account, subs, _subscriber: (nobody, endpoint) };
+        let hold = Self { hub: hub.clone(), account, subs, endpoint, _subscriber: nobody };
         (hold, hub.holds.reads.under_way(|_| true))
+    }
+
+    /// Delivers the messages that it has kept. Later ones wait meanwhile, so that none overtakes them.
+    fn deliver_kept(&self) {
+        for round in 1..=LAST_ROUNDS {
+            let mut all = self.hub.holds.kept.lock();
+            let Some(kept) = all.remove(&self.endpoint.id).filter(|it| !it.is_empty()) else {
+                return;
+            };
+            if round < LAST_ROUNDS {
+                all.insert(self.endpoint.id, Posts::default());
+            }
+            drop(all);
+            service::publish(&self.hub, &self.endpoint, |posts| posts.append(kept));
+        }
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
+        self.deliver_kept();
         self.account.sublist.remove_batch(&self.subs);
         self.subs.iter().for_each(|sub| sub.close());
         let holds = &self.hub.holds;
@@ -88,17 +138,7 @@ impl Holding {
     /// Whether a message that is published in `account` may end up at a held subject.
     #[cold]
     pub fn concerns(self, account: &Arc<Account>, subject: &[u8]) -> bool {
-        let mapped = account.mappings().and_then(|mappings| mappings.destinations(subject));
-        let subjects = mapped.unwrap_or_else(|| vec![subject.to_vec()]);
-        let mut open: Vec<_> = subjects.into_iter().map(|to| (account.clone(), to)).collect();
-        for _ in 0..SEARCH_MAX {
-            let Some((account, to)) = open.pop() else { break };
-            if account.sublist.find(&to, |sub| sub.sid() == SID).is_some() {
-                return true;
-            }
-            open.extend(account.importers_of(&to).into_iter().chain(account.exporters_of(&to)));
-        }
-        false
+        hold_of(account, subject, true).is_some()
     }
 
     /// Waits until a hold has ended since the read began. Each does within a second.
@@ -107,4 +147,19 @@ impl Holding {
         let changes = [&hub.holds.changes];
         changes::wait_until((hub.env.clock(), &hub.tasks), &changes, None, has_ended).await;
     }
+}
+
+/// The subscription of a hold that a message may end up at. `maps` says whether mappings apply to it.
+fn hold_of(account: &Arc<Account>, subject: &[u8], maps: bool) -> Option<Arc<Subscription>> {
+    let mapped = account.mappings().filter(|_| maps).and_then(|all| all.destinations(subject));
+    let subjects = mapped.unwrap_or_else(|| vec![subject.to_vec()]);
+    let mut open: Vec<_> = subjects.into_iter().map(|to| (account.clone(), to)).collect();
+    for _ in 0..SEARCH_MAX {
+        let (account, to) = open.pop()?;
+        if let Some(hold) = account.sublist.find(&to, |sub| sub.sid() == SID) {
+            return Some(hold);
+        }
+        open.extend(account.importers_of(&to).into_iter().chain(account.exporters_of(&to)));
+    }
+    None
 }

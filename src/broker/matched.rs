@@ -305,17 +305,17 @@ fn may_want(guess: &Subscription, account: &Account, subject: &[u8]) -> bool {
     owner.is_some_and(|owner| owner.may_want(account, subject))
 }
 
-/// How far away a member of a queue group is. The nearest ones share the messages: first those of
-/// this cluster, then leaf nodes, then the nearest other cluster.
+/// How far away a member of a queue group is. The nearest ones share the messages: first a preferred one,
+/// then those of this cluster, then leaf nodes, then the nearest other cluster.
 fn distance(sub: &Subscription) -> (u8, u32) {
+    let of_link = || sub.endpoint().upgrade().map_or(u32::MAX, |endpoint| endpoint.distance());
     match sub.kind() {
         // A routed subscription with an origin cluster belongs to a leaf node of another server.
         Kind::Route if !sub.sid().is_empty() => (1, 0),
-        Kind::Client | Kind::Internal | Kind::Route => (0, 0),
-        Kind::Leaf | Kind::Hub => (1, 0),
-        Kind::Gateway => {
-            (2, sub.endpoint().upgrade().map_or(u32::MAX, |endpoint| endpoint.distance()))
-        }
+        Kind::Client | Kind::Internal | Kind::Route => (0, u32::from(!sub.is_preferred())),
+        Kind::Leaf => (1, 0),
+        Kind::Hub => (1, of_link()),
+        Kind::Gateway => (2, of_link()),
     }
 }
 

@@ -182,6 +182,9 @@ pub trait ClusterStreams: Send + Sync {
     /// Whether this server has learned the cluster's streams since its start.
     fn are_known(&self) -> bool;
 
+    /// How many servers of this cluster can take a replica, and whether all of them are this program.
+    fn servers(&self) -> (usize, bool);
+
     /// Takes over a request that has no responders, if one is about to subscribe. Returns whether it
     /// did.
     fn hold(&self, request: &Post<'_>) -> bool;

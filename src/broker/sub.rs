@@ -40,6 +40,7 @@ pub struct Subscription {
     /// Number of queue members that this subscription represents.
     weight: u16,
     kind: Kind,
+    is_preferred: bool,
     closed: AtomicBool,
     refused: AtomicBool,
     /// Changed only under the sublist's lock.
@@ -68,6 +69,7 @@ impl Subscription {
             slot: AtomicU32::new(0),
             weight: 1,
             kind: Kind::Client,
+            is_preferred: false,
             closed: AtomicBool::new(false),
             refused: AtomicBool::new(false),
             withdrawn: AtomicBool::new(false),
@@ -82,6 +84,16 @@ impl Subscription {
     /// Marks this as the subscription of a service that every server runs.
     pub fn internal(self) -> Self {
         Self { kind: Kind::Internal, ..self }
+    }
+
+    /// Has this member of a queue group get the messages of its own server's publishers.
+    pub fn preferred(self) -> Self {
+        Self { is_preferred: true, ..self }
+    }
+
+    /// See [`Self::preferred`].
+    pub(super) fn is_preferred(&self) -> bool {
+        self.is_preferred
     }
 
     /// The kind of connection that owns the subscription.

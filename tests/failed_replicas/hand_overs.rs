@@ -278,3 +278,23 @@ fn a_pull_that_moves_gets_a_heartbeat_in_each_interval_and_a_half() {
         assert!(String::from_utf8_lossy(&seen[..len]).contains("100 Idle Heartbeat"));
     });
 }
+
+#[test]
+fn what_a_stream_republishes_is_stored_once_and_in_order() {
+    with_uneven_cluster(async |cluster| {
+        cluster.with_accounts().await;
+        let config = json!({"name": "IN", "republish": {"src": "IN", "dest": "S.in"}});
+        assert!(cluster.ask("$JS.API.STREAM.CREATE.IN", config).await["error"].is_null());
+        let publish = cluster.repeat(0, "a", |n| format!("PUB IN 3\r\n{n:3}\r\n"));
+        tokio::join!(publish, cluster.step_down_thrice("STREAM.LEADER.STEPDOWN.S"));
+        let batch = json!({"seq": 1, "batch": 2 * COUNT}).to_string();
+        let get = format!(
+            "CONNECT {{\"headers\":true}}\r\nSUB r 1\r\nPUB $JS.API.DIRECT.GET.S r {}\r\n{batch}\r\n",
+            batch.len()
+        );
+        let stored = nats::messages(cluster.exchange(0, 4222, &get).await.as_bytes());
+        let stored =
+            stored.iter().filter_map(|it| str::from_utf8(&it.body).ok()?.trim().parse().ok());
+        assert_eq!(Vec::<usize>::from_iter(stored), Vec::from_iter(0..COUNT));
+    });
+}

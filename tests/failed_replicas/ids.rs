@@ -112,3 +112,34 @@ fn a_repair_brings_the_ids_of_removed_messages_back() {
         cluster.assert_duplicate(1).await;
     });
 }
+
+#[test]
+fn ids_of_removed_messages_outlast_a_backup() {
+    for (storage, replicas) in [("file", 1), ("file", 3), ("memory", 3)] {
+        with_cluster(async move |cluster| {
+            cluster.publish_and_purge(storage, replicas, 3).await;
+            let upload = cluster.replace_by(&cluster.back_up().await).await;
+            cluster.send(&format!("PUB {upload} r 0\r\n\r\n")).await;
+            for at in 0..usize::from(replicas) {
+                if replicas > 1 {
+                    cluster.let_lead(at).await;
+                }
+                cluster.assert_duplicate(2).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn ids_of_removed_messages_outlast_a_new_key() {
+    with_cluster(async |cluster| {
+        let at = leader(&cluster.publish_and_purge("file", 1, 3).await);
+        for setting in ["key: first", "key: second, prev_key: first"] {
+            let (process, server) = cluster.servers[at].clone();
+            super::within(&process, async move { server.shutdown().await }).await;
+            cluster.restart_with(at, setting).await;
+            cluster.world.sleep(SETTLE).await;
+            cluster.assert_duplicate(2).await;
+        }
+    });
+}

@@ -1,7 +1,9 @@
 //! Several servers get a copy of each API request, and of some messages. One that a cut link brings late changes nothing.
 
 use super::{Cluster, MILLI, SETTLE, with_cluster, within};
+use nats_server::jetstream::consumer::StreamExt;
 use nats_server::raft::wire::PeerId;
+use nats_testkit::nats;
 use serde_json::json;
 
 impl Cluster {
@@ -123,5 +125,47 @@ fn a_deletion_does_not_run_again_under_the_next_meta_leader() {
         cluster.world.sleep(SETTLE).await;
         let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
         assert_eq!(info["state"]["messages"], 1, "{info}");
+    });
+}
+
+#[test]
+fn a_pull_does_not_run_again_under_the_next_leader() {
+    const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.S.C";
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        cluster.ask("$JS.API.CONSUMER.CREATE.S.C", super::consumer("C")).await;
+        cluster.send(&"PUB S 1\r\nx\r\n".repeat(2)).await;
+        let consumer = |at: usize| cluster.stream(at).consumer("C").unwrap();
+        let hand_to = async |at: usize| {
+            while !consumer(at).leads() {
+                for from in 0..3 {
+                    let group = consumer(from).replica().unwrap().group().unwrap();
+                    let successor = Some(PeerId::of_server(&format!("n{at}")));
+                    within(&cluster.servers[from].0, async move { group.step_down(successor) })
+                        .await;
+                    cluster.world.sleep(100 * MILLI).await;
+                    if consumer(at).leads() {
+                        return;
+                    }
+                }
+            }
+        };
+        hand_to(1).await;
+        // This subscriber draws a copy of each pull to n2.
+        let subscriber = cluster.client.env().net().connect("n2", 4222).await.unwrap();
+        subscriber.write_all(format!("SUB {NEXT} 1\r\n").as_bytes()).await.unwrap();
+        let puller = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+        puller.write_all(b"CONNECT {}\r\nSUB r 1\r\n").await.unwrap();
+        cluster.world.sleep(100 * MILLI).await;
+        let hosts = [0, 2].map(|at| cluster.servers[at].0.host());
+        cluster.world.cut(hosts[0], hosts[1]);
+        puller.write_all(format!("PUB {NEXT} r 0\r\n\r\n").as_bytes()).await.unwrap();
+        cluster.world.sleep(100 * MILLI).await;
+        hand_to(2).await;
+        cluster.world.heal(hosts[0]);
+        cluster.world.sleep(2000 * MILLI).await;
+        let mut seen = [0; 4096];
+        let len = puller.read(&mut seen).await.unwrap();
+        assert_eq!(nats::messages(&seen[..len]).len(), 1);
     });
 }

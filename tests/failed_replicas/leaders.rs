@@ -23,7 +23,7 @@ impl Cluster {
     }
 
     /// Kills a server, and starts it with a setting once the others lead.
-    async fn restart_with(&mut self, at: usize, setting: &str) {
+    pub async fn restart_with(&mut self, at: usize, setting: &str) {
         self.servers[at].0.die(Death::Kill);
         self.world.sleep(2000 * MILLI).await;
         self.servers[at] = start_syncing(self.servers[at].0.host().start(), setting).await;
@@ -228,7 +228,7 @@ fn leaders_that_an_operator_chose_stay() {
 }
 
 #[test]
-fn a_stream_that_takes_what_servers_publish_stays() {
+fn streams_that_take_what_servers_publish_are_balanced_too() {
     with_uneven_cluster(async |cluster| {
         for (name, subject, dest) in
             [("S0", "a.*", "b.{{wildcard(1)}}"), ("S1", "b.*", "c.$1"), ("S2", "c.*", "d.*")]
@@ -248,6 +248,6 @@ fn a_stream_that_takes_what_servers_publish_stays() {
             }
         }
         cluster.world.sleep(12 * SETTLE).await;
-        assert_eq!(cluster.leads()[2], 2);
+        assert_eq!(cluster.leads(), [1, 1, 1]);
     });
 }

@@ -54,7 +54,6 @@ fn count(answers: &[nats::Message], body: &[u8]) -> usize {
 fn a_direct_get_sees_an_acknowledged_message() {
     with_cluster(async |cluster| {
         let at = cluster.create_with_old(3, json!({})).await;
-        // Any replica may get a request, so there are several.
         let answers = cluster.ask_lagging_follower(at, &DIRECT_GET.repeat(50), 100).await;
         assert_eq!((answers.len(), count(&answers, b"new")), (50, 50));
     });
@@ -65,8 +64,8 @@ fn local_reads_wait_for_nobody() {
     with_cluster(async |cluster| {
         let at = cluster.create_with_old(3, json!({"ext.reads": "local"})).await;
         let answers = cluster.ask_lagging_follower(at, &DIRECT_GET.repeat(50), 100).await;
-        assert_eq!(answers.len(), 50);
-        assert!(count(&answers, b"old") > 0);
+        // The replica on the client's server answers all of them.
+        assert_eq!((answers.len(), count(&answers, b"old")), (50, 50));
         let wrong = json!({"name": "T", "metadata": {"ext.reads": "near"}});
         let refusal = cluster.ask("$JS.API.STREAM.CREATE.T", wrong).await;
         assert!(refusal["error"]["description"].as_str().unwrap().contains("must be \"local\""));

@@ -134,3 +134,29 @@ fn an_only_copy_keeps_what_its_group_has_confirmed_last() {
         });
     }
 }
+
+#[test]
+fn an_only_copy_that_is_lost_while_it_scales_up_gives_an_error_that_leads_on() {
+    with_uneven_cluster(async |cluster| {
+        let only = leader(&cluster.create(1).await);
+        cluster.send(&"PUB S 1\r\nx\r\n".repeat(50)).await;
+        cluster.begin_scaling((only + 1) % 3, 3).await;
+        let has_joined = |at: usize| {
+            let stream = cluster.servers[at].1.jetstream()?.account("$G")?.stream("S").ok()?;
+            (at != only && stream.replica()?.group()?.status().last.1 > 0).then_some(())
+        };
+        while (0..3).find_map(has_joined).is_none() {
+            cluster.world.sleep(MILLI / 8).await;
+        }
+        cluster.servers[only].0.die(Death::Kill);
+        cluster.servers[only].0.host().replace_disk(Default::default());
+        cluster.start_again(only).await;
+        cluster.world.sleep(2 * SETTLE).await;
+        let info = cluster.ask("$JS.API.STREAM.INFO.S", json!({})).await;
+        let told = info["error"]["description"].as_str().unwrap_or_default();
+        assert!(told.contains("delete the stream"), "{info}");
+        cluster.request("$JS.API.STREAM.DELETE.S", "").await;
+        cluster.create(3).await;
+        assert_eq!(cluster.publish().await, Some(1));
+    });
+}

@@ -207,3 +207,62 @@ fn the_consumer_of_an_operator_skips_nothing_of_a_recreated_origin() {
         });
     }
 }
+
+#[test]
+fn a_mirror_takes_nothing_of_a_recreated_origin() {
+    for restarts in [false, true] {
+        with_cluster(async move |cluster| {
+            cluster.create(3).await;
+            cluster.create_copy(json!({"name": "M", "mirror": {"name": "S"}}), 0).await;
+            cluster.publish_letters("ab").await;
+            assert_eq!(cluster.letters_of("M").await, "ab");
+            cluster.request("$JS.API.STREAM.DELETE.S", "").await;
+            for at in (0..3).filter(|_| restarts) {
+                cluster.restart(at).await;
+            }
+            cluster.create(3).await;
+            cluster.publish_letters("wxyz").await;
+            cluster.world.sleep(6 * SETTLE).await;
+            assert_eq!(cluster.letters_of("M").await, "ab");
+            let info = cluster.ask("$JS.API.STREAM.INFO.M", json!({})).await;
+            let told = info["mirror"]["error"]["description"].as_str().unwrap_or_default();
+            assert!(told.contains("this mirror has stopped"), "{info}");
+        });
+    }
+}
+
+#[test]
+fn an_empty_mirror_follows_a_recreated_origin() {
+    with_cluster(async |cluster| {
+        cluster.create(3).await;
+        cluster.create_copy(json!({"name": "M", "mirror": {"name": "S"}}), 0).await;
+        cluster.request("$JS.API.STREAM.DELETE.S", "").await;
+        cluster.create(3).await;
+        cluster.publish_letters("ab").await;
+        cluster.world.sleep(6 * SETTLE).await;
+        assert_eq!(cluster.letters_of("M").await, "ab");
+        assert!(cluster.ask("$JS.API.STREAM.INFO.M", json!({})).await["mirror"]["error"].is_null());
+    });
+}
+
+#[test]
+fn a_copy_through_another_api_goes_on_within_four_seconds_of_a_failover() {
+    with_cluster(async |cluster| {
+        for at in 0..3 {
+            cluster.restart_with(at, "domain: D, balance_leaders: false").await;
+        }
+        cluster.world.sleep(SETTLE).await;
+        cluster.create_copy(json!({"name": "S"}), 1).await;
+        let origin = json!({"name": "S", "external": {"api": "$JS.D.API"}});
+        cluster.create_copy(json!({"name": "M", "mirror": origin}), 0).await;
+        // The consumer is on the server that led when it began.
+        cluster.publish_letters("a").await;
+        assert_eq!(cluster.letters_of("M").await, "a");
+        cluster.servers[1].0.die(Death::Kill);
+        cluster.world.sleep(1000 * MILLI).await;
+        cluster.publish_letters("b").await;
+        cluster.world.sleep(3000 * MILLI).await;
+        let account = cluster.servers[0].1.jetstream().unwrap().account("$G").unwrap();
+        assert_eq!(account.stream("M").unwrap().state().last_seq, 2);
+    });
+}

@@ -1,6 +1,6 @@
 //! Memory does not grow with the product of an account's subscriptions and imports.
 
-use nats_testkit::{Server, eventually};
+use nats_testkit::{Server, cluster, eventually};
 
 #[test]
 fn subscriptions_that_match_many_imports_take_little_memory() {
@@ -59,19 +59,26 @@ fn a_long_filter_of_connections_is_refused() {
 #[test]
 fn the_tokens_that_an_import_adds_to_a_subscription_count() {
     let long = "a.".repeat(4000);
-    let server = Server::start(&format!(
-        "accounts {{
+    let servers = cluster(
+        2,
+        &format!(
+            "accounts {{
             A {{
                 users: [{{user: a, password: a}}]
                 imports: [{{stream: {{account: B, subject: 'e.*.{long}*'}}, to: '$1.$2'}}]
             }}
             B {{ exports: [{{stream: 'e.>'}}] }}
         }}"
-    ));
+        ),
+    );
+    let server = &servers[0];
     // Each would take a megabyte on every other server.
     let mut importer = server.client("a");
-    (0..100).for_each(|n| _ = importer.subscribe(&format!("x{n}.*")));
-    importer.flush();
+    for n in 0..100 {
+        importer.subscribe(&format!("x{n}.*"));
+        importer.flush();
+    }
+    assert!(importer.errors[0].contains("too many stream imports"), "{:?}", importer.errors);
     eventually("it warns", || server.log().contains("too many stream imports").then_some(()));
 }
 

@@ -18,7 +18,7 @@ use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
 use crate::broker::endpoint::Postponed;
 use crate::broker::matched::{Matched, Verdict};
-use crate::broker::posts::{Dropped, Envelope, Item, Posts, Provenance};
+use crate::broker::posts::{Dropped, Envelope, Item, Parts, Post, Posts, Provenance};
 use crate::broker::return_path::{SERVICES, answer_targets};
 use crate::broker::{Account, Endpoint, Hub, Kind, Workspace, untaken};
 use std::rc::Rc;
@@ -215,12 +215,29 @@ impl Batch {
                 now,
                 sent_after: now,
             };
+            // Replication must go on, or the hand-over would not end.
+            let may_wait = *from != Kind::Internal && hub.holds.holding().is_some();
             let mut last: &[u8] = &[];
             for item in items {
+                let parts = item.parts(&posts.buffer);
+                let keep = |kept: &mut Posts| {
+                    let Parts { to, subject, reply, payload, .. } = parts;
+                    let (headers, payload) = payload.split_at(item.headers);
+                    let post = Post { account, to, subject, reply, headers, payload };
+                    kept.enclose(&post, provenance, trace.clone());
+                };
+                // Whoever expects an answer repeats its message for the next leader.
+                let is_sent_once =
+                    || parts.reply.is_empty() || parts.reply.starts_with(b"$JS.ACK.");
+                if may_wait
+                    && is_sent_once()
+                    && hub.holds.defer(poster, (account, parts.to, *maps), keep)
+                {
+                    continue;
+                }
                 if !origin.is_empty() {
                     origin.clone_into(&mut self.origin);
                 }
-                let parts = item.parts(&posts.buffer);
                 let mut result = narrow(self.look_up(&by, parts.to), parts.to, parts.reply);
                 let publication = Publication {
                     subject: parts.subject,

@@ -99,6 +99,12 @@ impl Shadows {
         Self { id, budget, counted: Mutex::new(Rank::Sublist, Counted::default()) }
     }
 
+    /// Whether other servers would need another shadow, for which the account has no room.
+    pub(super) fn is_full(&self) -> bool {
+        self.budget.exhausted_by().is_some()
+            && self.counted.lock().interests.iter().any(|it| it.strong_count() > 0)
+    }
+
     /// Announces or withdraws the interest of `sub` in the exporter's `subject`, so that it agrees with
     /// its present state.
     pub(super) fn update(&self, sub: &Arc<Subscription>, subject: Vec<u8>, exists: bool) {

@@ -126,6 +126,15 @@ impl Exporters {
         })
     }
 
+    /// Whether other servers could be told of a client's subscription to `subject` in each exporter.
+    pub fn has_room_for(&self, subject: &[u8]) -> bool {
+        !self.streams.candidates(Relation::Overlaps, subject).any(
+            |StreamImport { importer, .. }| {
+                importer.shadows.is_full() && importer.subjects.wanted(subject).is_some()
+            },
+        )
+    }
+
     /// Lets publishers find subscriptions that are about to be added.
     pub fn prepare<'a>(&self, subs: impl Iterator<Item = &'a Arc<Subscription>>) {
         for sub in subs {

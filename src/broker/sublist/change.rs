@@ -51,6 +51,12 @@ impl Sublist {
         Ok(Change { sub, comes: true, literal })
     }
 
+    /// Whether the account's stream imports have room for a client's subscription to `subject`.
+    #[inline]
+    pub(crate) fn imports_have_room_for(&self, subject: &[u8]) -> bool {
+        self.exporters.load().as_ref().is_none_or(|exporters| exporters.has_room_for(subject))
+    }
+
     /// Whether a client or leaf node may add a subscription to `subject`, given the memory that the
     /// account's long patterns take. Those of streams and other servers count, but are not refused.
     #[inline]
@@ -153,10 +159,10 @@ impl Sublist {
     }
 
     /// Completes when the servers of the cluster know the current interest, and what they sent before
-    /// has arrived. The caller needs a timeout.
+    /// has arrived. It leaves out servers that count as dead. The caller needs a timeout.
     pub async fn flush_routes(&self) {
-        let pongs: Vec<_> =
-            self.routes().iter().filter_map(|it| it.owner()?.round_trip()).collect();
+        let heard = self.routes().into_iter().filter(|it| it.flags() & flag::SILENT == 0);
+        let pongs: Vec<_> = heard.filter_map(|it| it.owner()?.round_trip()).collect();
         for pong in pongs {
             // A route that has closed brings nothing more.
             let _ = pong.await;

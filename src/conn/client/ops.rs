@@ -393,6 +393,9 @@ impl Caller {
         {
             return Err(Refused::Tokens);
         }
+        if !self.account.sublist.imports_have_room_for(subject) {
+            return Err(Refused::Imports);
+        }
         if state.max_subs.is_some_and(|max| self.endpoint.subs_len() >= max) {
             return Err(Refused::Count);
         }
@@ -492,6 +495,7 @@ impl Caller {
 enum Refused {
     Permissions,
     Tokens,
+    Imports,
     Count,
 }
 
@@ -517,6 +521,11 @@ impl Refused {
                 format!("{violation}, too many tokens"),
                 format!("Subscription Violation Too Many Tokens - Subject {subject}, SID {sid}"),
             ),
+            Self::Imports => {
+                let why = "the account's subscriptions match too many stream imports; use \
+                           narrower subjects or fewer imports";
+                (format!("{violation}, {why}"), format!("Subscription to {subject} refused: {why}"))
+            }
             Self::Count => {
                 let text = "maximum subscriptions exceeded".to_owned();
                 (text.clone(), text)

@@ -66,6 +66,9 @@ impl Leaf {
         let is_single =
             info.cluster.is_empty() && super::check_cluster_name(&info.server_id).is_ok();
         self.endpoint.set_origin(if is_single { &info.server_id } else { &info.cluster });
+        // Through a gateway, the hub may learn of a queue group behind this cluster's own leaf nodes, and
+        // announce it here. A message for that group would not come back.
+        self.endpoint.set_distance(self.ctx.routes.is_some().into());
         self.ctl().name.clone_from(&info.server_name);
         let (mut leafs, account) = (leafs.all().into_iter(), self.account());
         if leafs.any(|leaf| leaf.is_leaf_of_cluster(&info.cluster, &account)) {

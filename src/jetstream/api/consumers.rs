@@ -12,7 +12,7 @@ use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::sourcing::position::{
-    RESTORED_SEQUENCE, STREAM_IDENTITY, identity, names_last_message,
+    BEGAN, RESTORED_SEQUENCE, STREAM_IDENTITY, identity,
 };
 use crate::model::api::CreateConsumerRequest;
 use crate::model::{AckPolicy, ConsumerConfig, RetentionPolicy, StreamConfig, Time};
@@ -125,8 +125,8 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
     let is_ahead = |stream: &Arc<Stream>| {
         request.config.opt_start_seq > stream.state().last_seq.saturating_add(1)
     };
-    let asks = is_named_source && names_last_message(&call.request.headers);
-    let Some(group) = stream.filter(|stream| asks && is_ahead(stream)).and_then(|it| it.group())
+    let Some(group) =
+        stream.filter(|stream| is_named_source && is_ahead(stream)).and_then(|it| it.group())
     else {
         return create_here(call, request, false);
     };
@@ -164,6 +164,9 @@ fn create_here(call: &Call<'_>, request: CreateConsumerRequest, is_confirmed: bo
             stream.compare_before(asked, is_confirmed, |name, value| call.answer_with(name, value))
     {
         config.opt_start_seq = kept + 1;
+    }
+    if let Some(began_ns) = is_named_source.then(|| stream.began_ns()).flatten() {
+        call.answer_with(BEGAN, &began_ns.to_string());
     }
     let created = stream.create_consumer(config, action, pedantic);
     let (consumer, hold) = created.map_err(|error| {

@@ -225,10 +225,11 @@ impl AccountContext {
     }
 
     /// Subscribes to a subject under one of the [`SUBJECTS`] prefixes.
-    pub fn listen(&self, subject: &[u8], queue: &[u8]) -> Arc<Subscription> {
+    pub fn listen(&self, subject: &[u8], queue: &[u8], is_preferred: bool) -> Arc<Subscription> {
         let known = SUBJECTS.iter().find(|(all, _)| subject.starts_with(&all[..all.len() - 1]));
         let sid = known.map_or(API, |(_, sid)| sid);
-        let sub = Arc::new(Subscription::new(Arc::downgrade(self.endpoint()), subject, queue, sid));
+        let sub = Subscription::new(Arc::downgrade(self.endpoint()), subject, queue, sid);
+        let sub = Arc::new(if is_preferred { sub.preferred() } else { sub });
         // Cannot fail: a stream name is a valid subject token.
         let _ = self.account.sublist.insert(sub.clone());
         sub

@@ -57,6 +57,11 @@ pub fn restored_seq(metadata: &Metadata, identity: &[u8]) -> Option<u64> {
     all.find(|(of, _)| of.as_bytes() == identity)?.1.parse().ok()
 }
 
+/// Whether the stream was restored from a backup.
+pub fn has_predecessors(metadata: &Metadata) -> bool {
+    predecessors(metadata).next().is_some()
+}
+
 /// Makes a stream's metadata that of its backup.
 pub fn note_backup(metadata: &mut Metadata, identity: &str, last_seq: u64) {
     let all =

@@ -101,7 +101,9 @@ pub fn next(account: &Arc<JsAccount>, names: &[u8], request: &Request, posts: &m
     let Some(consumer) = find(account, stream, name) else {
         return no_responders(&account.account, &request.subject, &request.reply, posts);
     };
-    if request.reply.is_empty() {
+    let is_late =
+        consumer.replica().is_some_and(|it| it.is_fenced_off(account, request.sent_after));
+    if request.reply.is_empty() || is_late {
         return;
     }
     let level = headers::value(&request.headers, b"Nats-Required-Api-Level");

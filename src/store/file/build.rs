@@ -348,6 +348,12 @@ impl<'a> Builder<'a> {
         self.write(&Path::new(layout::MESSAGES).join(layout::INDEX), &file)
     }
 
+    /// Adds the encoded ids of the duplicate window, in the order of their sequences.
+    pub(super) fn add_ids(&mut self, ids: Vec<u8>) -> Result<(), BuildError> {
+        let ids = sealed(self.key.as_ref(), ids, self.place.entropy);
+        self.write(layout::IDS.as_ref(), &super::id_file::record(&ids))
+    }
+
     /// Writes the configuration.
     pub(super) fn write_meta(&mut self) -> Result<(), BuildError> {
         let meta = sealed(self.key.as_ref(), self.info.encode(), self.place.entropy);

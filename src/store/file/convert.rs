@@ -18,6 +18,7 @@ use super::compress::{self, Unpacked};
 use super::crypt::{AssetKey, CryptError, KeyRing};
 use super::files::{self, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
+use super::id_file;
 use super::journal;
 use super::layout;
 use super::replace;
@@ -189,9 +190,9 @@ impl Converter<'_> {
         ) -> Result<Option<Vec<u8>>, ConvertError>,
     ) -> Result<Converted, ConvertError> {
         let Sealed { dir, state, .. } = *asset;
-        let [meta, sum, key] =
-            [layout::META, layout::META_SUM, layout::META_KEY].map(|name| dir.join(name));
-        replace::resume(self.fs, &[&meta, &sum, state], &key).map_err(io_error(dir))?;
+        let [meta, sum, key, ids] =
+            [layout::META, layout::META_SUM, layout::META_KEY, layout::IDS].map(|it| dir.join(it));
+        replace::resume(self.fs, &[&meta, &sum, state, &ids], &key).map_err(io_error(dir))?;
         let mut done = Converted::default();
         let Some(keys) = self.keys else { return Ok(done) };
         let Some(content) = files::read_if_there(self.fs, &meta)? else { return Ok(done) };
@@ -216,6 +217,10 @@ impl Converter<'_> {
         let file = files::read_if_there(self.fs, state)?.filter(|file| !file.is_empty());
         let file = file.map(|file| reseal(old.as_ref(), &new, &file, self.entropy)).transpose()?;
         changed.extend(file.flatten().map(|file| (state.to_owned(), file)));
+        if let Some(file) = files::read_if_there(self.fs, &ids)? {
+            let (known, _) = id_file::read(&file, old.as_ref());
+            changed.push((ids, id_file::record(&new.seal(&known, self.entropy))));
+        }
         replace::together(self.fs, &changed, (&key, &key_file)).map_err(io_error(dir))?;
         done.assets = 1;
         Ok(done)

@@ -9,6 +9,7 @@
 //! | [`block`] | finds the records of a block, and the readable ones of a damaged block |
 //! | [`state`] | the state of a block, and of a stream |
 //! | [`subjects`] | how many messages each subject has, and where the first and last are |
+//! | [`id_file`] | `ids.log`, the ids of removed messages |
 //! | [`index`] | `index.db`, the last written state of a stream |
 //! | `lengths` | checksums for the lengths in records |
 //! | [`manifest`] | lists the blocks and consumers that must exist |
@@ -40,6 +41,7 @@ pub mod convert;
 pub mod crypt;
 pub mod files;
 pub mod hash;
+mod id_file;
 pub mod index;
 mod journal;
 pub mod layout;

@@ -21,7 +21,9 @@ use crate::base::fs::Fs;
 use crate::base::json;
 use crate::model::{ConsumerConfig, ConsumerState, StreamState};
 use crate::store::archive::{ArchiveError, Entry, Writer};
+use crate::store::ids::Ids;
 use crate::store::s2_stream::{Chunks, Packer};
+use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,6 +32,33 @@ use std::path::{Path, PathBuf};
 pub(super) const STATE: &str = "state.json";
 /// Prefix of the consumers' entries.
 pub(super) const CONSUMERS: &str = "consumers/";
+
+/// The most ids in an archive. They take 11 MB, which a restore does not count against its account.
+const IDS_MAX: usize = 250_000;
+
+/// The content of [`STATE`].
+#[derive(Serialize)]
+struct State<'a> {
+    #[serde(flatten)]
+    state: StreamState,
+    /// See [`removed_ids`]. Upstream's server ignores them.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    ids: &'a str,
+}
+
+/// The latest ids of the duplicate window in base64, if one may belong to a removed message. A restore
+/// reads those of later messages from their headers.
+pub(in crate::store) fn removed_ids(ids: &Ids, state: &StreamState) -> String {
+    let last =
+        if state.num_deleted > 0 { state.last_seq } else { state.first_seq.saturating_sub(1) };
+    let count = ids.after(0).len() - ids.after(last).len();
+    let mut encoded = Vec::new();
+    ids.after(0)
+        .take(count)
+        .skip(count.saturating_sub(IDS_MAX))
+        .for_each(|it| it.encode(&mut encoded));
+    BASE64.encode(&encoded)
+}
 
 /// The stream to archive.
 #[derive(Clone, Copy, Debug)]
@@ -123,7 +152,7 @@ pub fn snapshot(
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), SnapshotError> {
     let Source { fs, messages_dir, stream, keys, blocks } = source;
-    archive(state, consumers, now_ns, Chunks::new(chunk_len, sink), |archive| {
+    archive((state, ""), consumers, now_ns, Chunks::new(chunk_len, sink), |archive| {
         let mut reader = BlockReader::new(fs, messages_dir, stream, keys);
         for block in blocks.iter().filter(|block| block.messages > 0) {
             let path = layout::block(messages_dir, block.index);
@@ -137,7 +166,7 @@ pub fn snapshot(
 
 /// Like [`snapshot`], but `fill` supplies the messages, in sequence order.
 pub(in crate::store) fn archive(
-    state: &StreamState,
+    (state, ids): (&StreamState, &str),
     consumers: &[Consumer],
     now_ns: i64,
     chunks: Chunks<'_>,
@@ -150,7 +179,8 @@ pub(in crate::store) fn archive(
         archive.write(content)
     };
     let consumer_count = consumers.len() as u64;
-    put(STATE, &json::compact(&StreamState { consumer_count, ..state.clone() }))?;
+    let counted = StreamState { consumer_count, ..state.clone() };
+    put(STATE, &json::compact(&State { state: counted, ids }))?;
     for consumer in consumers {
         let name = format!("{CONSUMERS}{}", consumer.config.name);
         put(&name, &json::compact(&bounded(consumer, state.last_seq)))?;

@@ -11,6 +11,7 @@ use crate::store::stream::{Filter, StoreError, StoredMessage, StreamStore};
 /// Copies of a stream's messages.
 pub struct Frozen {
     state: StreamState,
+    ids: String,
     messages: Vec<StoredMessage>,
 }
 
@@ -31,7 +32,7 @@ impl MemoryStore {
             }
             messages.push(message.clone());
         }
-        Ok(Frozen { state, messages })
+        Ok(Frozen { ids: snapshot::removed_ids(&self.ids, &state), state, messages })
     }
 }
 
@@ -51,7 +52,7 @@ impl Frozen {
         now_ns: i64,
         chunks: Chunks<'_>,
     ) -> Result<(), SnapshotError> {
-        snapshot::archive(&self.state, consumers, now_ns, chunks, |archive| {
+        snapshot::archive((&self.state, &self.ids), consumers, now_ns, chunks, |archive| {
             for message in &self.messages {
                 archive.entry(&Entry {
                     name: message.subject().to_vec(),

@@ -140,7 +140,7 @@ async fn sources_of_recreated_origins(cx: Cx, topology: Topology) {
     }
 }
 
-/// The mirror goes on behind the last message that it has, as upstream's.
+/// Upstream's mirror goes on behind the last message that it has.
 async fn mirrors_tell(cx: Cx) {
     crate::exercises!("field_statements", "F20");
     let server = cx.server(ON).await;
@@ -153,15 +153,17 @@ async fn mirrors_tell(cx: Cx) {
     js.ask("STREAM.DELETE.O", Value::Null).await;
     js.create("O", json!({"subjects": ["foo"]})).await;
     publish(&mut js, "foo", 5).await;
-    eventually(NOTICED, async || js.extent("M").await == [5, 1, 5]).await;
-    assert_eq!(js.stored("M", 3).await.expect("a message").payload, "3");
-    let told = error(&js.ask("STREAM.INFO.M", Value::Null).await["mirror"]);
+    let told = async |js: &mut Js| error(&js.ask("STREAM.INFO.M", Value::Null).await["mirror"]);
     if cx.on_upstream() {
-        assert_eq!(told, None);
+        eventually(NOTICED, async || js.extent("M").await == [5, 1, 5]).await;
+        assert_eq!(js.stored("M", 3).await.expect("a message").payload, "3");
+        assert_eq!(told(&mut js).await, None);
     } else {
-        let text = "10029 stream O was deleted and made anew: this mirror has messages of both";
-        assert_eq!(told.as_deref(), Some(text));
-        server.log_line("JetStream source stream \"O\" for stream 'M' was recreated").await;
+        eventually(NOTICED, async || told(&mut js).await.is_some()).await;
+        let text = "10029 stream O was deleted and made anew: this mirror has stopped";
+        assert!(told(&mut js).await.is_some_and(|told| told.starts_with(text)));
+        assert_eq!(js.extent("M").await, [2, 1, 2]);
+        server.log_line("this mirror has stopped").await;
     }
 }
 

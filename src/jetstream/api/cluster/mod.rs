@@ -112,6 +112,14 @@ impl service::ClusterStreams for ClusterApi {
         self.node.is_live()
     }
 
+    fn servers(&self) -> (usize, bool) {
+        let mut members = self.node.meta_group().map(|group| group.peers()).unwrap_or_default();
+        let (peers, cluster) = (self.node.peers(), self.ctx.cluster_name());
+        members.retain(|id| *id != self.node.id);
+        members.retain(|id| peers.get(*id).is_some_and(|peer| peer.cluster == cluster));
+        (1 + members.len(), members.iter().all(|id| peers.is_ours(*id)))
+    }
+
     fn hold(&self, request: &Post<'_>) -> bool {
         self.hold_pull(request)
     }

@@ -11,8 +11,10 @@ use crate::jetstream::group::ReplicaLifecycle;
 use crate::jetstream::plan::assignment::RaftGroup;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::plan::table::Table;
+use crate::jetstream::stream::Stream;
 use crate::model::Time;
 use crate::model::api::ApiRequest;
+use std::sync::Arc;
 
 /// A group has no leader for a moment while that moves. A read waits this many tries for the next one.
 /// A change waits only on a server that has handed over: elsewhere, the last leader may have carried it out.
@@ -147,6 +149,11 @@ impl ClusterApi {
         let find = |table: &Table| table.get(account, name).map(|one| one.stream.group.clone());
         let group = self.assigned_group(call, find)?;
         let local = call.account.stream(name);
+        if let Some(error) =
+            group.as_ref().zip(local.as_ref().ok()).and_then(|it| self.lost_copy(it))
+        {
+            return Err(error.into());
+        }
         let missing = errors::STREAM_NOT_FOUND;
         self.check_responder(call, group, missing, errors::STREAM_OFFLINE, || match local {
             Ok(stream) => {
@@ -156,6 +163,20 @@ impl ClusterApi {
             // The stream is offline here; the handler reports why.
             Err(_) => Responder::Here,
         })
+    }
+
+    /// The error for a stream that finds no leader although all its servers are there, while only one of them
+    /// is known to have got its messages.
+    fn lost_copy(&self, (assigned, stream): (&RaftGroup, &Arc<Stream>)) -> Option<ApiError> {
+        let [only] = &assigned.desired.as_ref()?.members[..] else { return None };
+        stream.group().filter(|group| group.is_leaderless() && !self.node.is_leaderless())?;
+        let peers = self.node.peers();
+        assigned.peers.iter().all(|peer| !peers.all_offline([peer])).then_some(())?;
+        Some(errors::stream_offline_reason(format_args!(
+            "it has no leader amid a move or scaling of its only copy on {}; if that server has lost \
+             it, delete the stream and restore it from a backup",
+            peers.find(only)?.name
+        )))
     }
 
     /// As [`ClusterApi::check_stream_responder`], for a consumer.

@@ -29,6 +29,7 @@ pub(super) use proposals::Proposals;
 
 use super::core::Update;
 use super::{Consumer, keep};
+use crate::base::Mono;
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
@@ -281,6 +282,16 @@ impl Replica {
         }
     }
 
+    /// Whether an earlier leader may have had a pull request that was sent after this time.
+    pub(super) fn is_fenced_off(&self, account: &JsAccount, sent_after: Mono) -> bool {
+        let is_late = !self.fence.admits(sent_after);
+        if is_late {
+            // A route may have got this account after the election.
+            self.fence.ping_routes(&account.account);
+        }
+        is_late
+    }
+
     /// Unsubscribes from pull requests, acks and flow control replies.
     fn unlisten(&self, consumer: &Consumer) {
         let subs = std::mem::take(&mut *self.subs.lock());
@@ -313,6 +324,7 @@ impl Replica {
             self.unlisten(consumer);
         }
         if self.subs.lock().is_empty() {
+            self.fence.ping_routes(&account.account);
             *self.subs.lock() = self.listen(&account, &stream.name, &consumer.name);
         }
         let leads = self.lifecycle.lead(term);
@@ -390,7 +402,7 @@ impl Replica {
             format!("$JS.FC.{tokens}{stream}.{name}.>"),
             format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{name}"),
         ];
-        subjects.iter().map(|subject| account.listen(subject.as_bytes(), b"")).collect()
+        subjects.iter().map(|subject| account.listen(subject.as_bytes(), b"", false)).collect()
     }
 
     /// Applies a changed assignment. Blocks.

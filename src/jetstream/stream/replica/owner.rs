@@ -17,7 +17,6 @@ use crate::raft::core::Snapshot;
 use crate::raft::wire::AppendEntry;
 use crate::store::stream::StoreError;
 use crate::store::stream_state::EncodedStreamState;
-use crate::wire::subject;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -312,23 +311,9 @@ impl Owner for Replica {
 
     fn may_move(&self) -> bool {
         let Some(stream) = self.stream.upgrade() else { return false };
-        let Some((account, node)) = stream.account.upgrade().zip(self.node()) else { return false };
-        // Holds do not cover what servers publish themselves.
-        let (table, config) = (node.table(), stream.config());
-        let streams = table.of_account(&account.account.name);
-        let republished =
-            streams.filter_map(|it| Some(&*it.stream.config.republish.as_ref()?.dest));
-        let is_published_here = republished.chain(["$JS.EVENT.>", "$SYS.>"]).any(|dest| {
-            // A function in the destination may give any tokens.
-            let pattern =
-                dest.find(['{', '$']).filter(|at| *at > 0).map_or(dest.to_owned(), |at| {
-                    format!("{}>", &dest[..dest[..at].rfind('.').map_or(0, |dot| dot + 1)])
-                });
-            config.subjects.iter().any(|it| subject::collide(it.as_bytes(), pattern.as_bytes()))
-        });
+        let Some(account) = stream.account.upgrade() else { return false };
         let (assigned, now) = (&self.assignment().group, self.ctx.hub.env.clock().now());
-        !is_published_here
-            && assigned.desired.is_none()
+        assigned.desired.is_none()
             && account.transfers.is_idle()
             && !stream.lock().ingest.has_open_batch()
             && assigned.ids().into_iter().all(|peer| self.catch_up_lag(peer, now) == 0)

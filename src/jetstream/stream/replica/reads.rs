@@ -1,4 +1,4 @@
-//! Which gets a replica answers. Direct gets go to any one of the replicas that subscribe to them.
+//! Which gets a replica answers. A direct get goes to the replica on the client's server, or else to any that subscribes.
 
 use super::Replica;
 use super::state::Timer;
@@ -88,10 +88,12 @@ impl Replica {
                 names.push(origin.name.clone());
             }
         }
-        let subjects = names.iter().flat_map(|name| {
+        let new = names.iter().flat_map(|name| {
+            // All replicas give the same answer, and this one saves two hops. A mirror may lag.
+            let is_preferred = *name == config.name;
             [format!("$JS.API.DIRECT.GET.{name}"), format!("$JS.API.DIRECT.GET.{name}.>")]
+                .map(|subject| account.listen(subject.as_bytes(), DIRECT_GROUP, is_preferred))
         });
-        let new = subjects.map(|subject| account.listen(subject.as_bytes(), DIRECT_GROUP));
         let new: Vec<_> = new.collect();
         let mut before = std::mem::replace(&mut self.state.lock().direct, new);
         if stream.replica().is_none() {

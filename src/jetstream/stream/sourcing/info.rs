@@ -57,6 +57,10 @@ impl Origin {
 
     pub(super) fn diverged(&self, divergence: Divergence) -> ApiError {
         let text = match divergence {
+            Divergence::Replaced => {
+                "was deleted and made anew: this mirror has stopped, and keeps the old messages. \
+                 Create it again to copy the new ones"
+            }
             Divergence::Recreated => "was deleted and made anew: this mirror has messages of both",
             Divergence::LostMessages => {
                 "has lost messages and uses their sequences again: this mirror lacks the new ones"

@@ -1,6 +1,6 @@
 //! The connection to an origin behind a leaf node or a gateway. When it returns, the origin may
 //! have restarted and lost the consumer, so the usual timeouts would only delay the copy. So
-//! they would after an origin in the same cluster has lost its leader.
+//! they would after an origin has lost its leader.
 
 use crate::base::Mono;
 use std::ops::ControlFlow;
@@ -12,6 +12,8 @@ pub const POLL: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_millis(2500);
 /// The time that a restarted origin gets to become ready, as by an election.
 const STARTING: Duration = Duration::from_secs(15);
+/// A consumer that is lost again within this time may be on a link so slow that one message outlasts [`SOON`].
+const STEADY: Duration = Duration::from_secs(20);
 /// A request within this time after a hand-over may meet another, and reach neither leader.
 const HAND_OVER: Duration = Duration::from_millis(300);
 /// The timeout of such a request, and the least time until the next.
@@ -29,7 +31,7 @@ pub struct Link {
     is_up: Option<bool>,
     /// When a connection that may lead to the origin was last made.
     joined: Option<Mono>,
-    /// When a consumer within this cluster was last lost.
+    /// When a consumer was last lost.
     lost: Option<Mono>,
     /// When the stream, or its consumer within this cluster, last changed its server.
     handed_over: Option<Mono>,
@@ -53,7 +55,7 @@ impl Link {
         self.is_up == Some(true) && self.joined.is_some_and(|at| now < at.after(STARTING))
     }
 
-    /// Notes that a consumer within this cluster has stopped delivering.
+    /// Notes that a consumer has stopped delivering.
     pub fn lose(&mut self, now: Mono) {
         self.lost = Some(now);
     }
@@ -110,8 +112,10 @@ impl Link {
         }
     }
 
-    /// The timeout of a consumer that was last heard at `heard`.
-    pub fn silence(&self, heard: Mono, usual: Duration) -> Duration {
-        if self.joined.is_some_and(|at| heard < at) { SOON } else { usual }
+    /// The timeout of a consumer that was last heard at `heard`. No advisory tells of the elections of
+    /// an origin that `is_external`, so only its missing heartbeats do.
+    pub fn silence(&self, heard: Mono, is_external: bool, usual: Duration) -> Duration {
+        let was_steady = is_external && self.lost.is_none_or(|at| heard >= at.after(STEADY));
+        if was_steady || self.joined.is_some_and(|at| heard < at) { SOON } else { usual }
     }
 }

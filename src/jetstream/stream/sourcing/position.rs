@@ -3,6 +3,7 @@
 //! A sequence alone does not name a message. A stream may be created anew, restored from a backup, or
 //! lose its last messages in a power cut, and then gives the same sequences to others.
 
+use crate::jetstream::common::metadata;
 use crate::jetstream::stream::Stream;
 use crate::model::{Time, short_hash};
 use crate::store::stream::StoredMessage;
@@ -21,6 +22,10 @@ pub const TIME_BEFORE: &str = "Nats-Time-Before-Start";
 /// its messages with times of its own: the hash of that message's payload, and in a request that time.
 pub const HASH_BEFORE: &str = "Nats-Hash-Before-Start";
 
+/// The header with the creation time of a stream that has no message from before it, unlike a mirror or a
+/// restored stream.
+pub const BEGAN: &str = "Nats-Stream-Began";
+
 /// The last message that a source has stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastStored {
@@ -34,11 +39,6 @@ pub struct LastStored {
 /// The hash in [`HASH_BEFORE`].
 pub fn hash(payload: &[u8]) -> u32 {
     crc32c::crc32c(payload)
-}
-
-/// Whether a request tells which message its source has read last.
-pub fn names_last_message(request: &[u8]) -> bool {
-    [TIME_BEFORE, HASH_BEFORE].iter().any(|name| headers::value(request, name.as_bytes()).is_some())
 }
 
 /// The value of [`STREAM_IDENTITY`] for a stream with this creation time.
@@ -55,7 +55,20 @@ impl Stream {
     /// The value of [`STREAM_IDENTITY`]. In a cluster it is the assignment's, since replicas that
     /// upstream wrote may have other creation times in their files.
     pub fn identity(&self) -> String {
-        identity(self.replica().map_or(self.created, |replica| replica.assignment().created))
+        identity(self.creation())
+    }
+
+    fn creation(&self) -> Time {
+        self.replica().map_or(self.created, |replica| replica.assignment().created)
+    }
+
+    /// The value of [`BEGAN`].
+    pub(in crate::jetstream) fn began_ns(&self) -> Option<i64> {
+        let (config, state, created_ns) = (self.config(), self.state(), self.creation().unix_ns());
+        let is_copy = config.mirror.is_some() || metadata::has_predecessors(&config.metadata);
+        // Upstream's backups name no predecessor.
+        (!is_copy && (state.messages == 0 || state.first_ts.unix_ns() >= created_ns))
+            .then_some(created_ns)
     }
 
     /// The time of the message `seq`, if the stream has it.

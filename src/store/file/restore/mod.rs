@@ -28,11 +28,13 @@ use crate::base::sorted::SortedMap;
 use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo, Time};
 use crate::store::archive::{self, ArchiveError, Entry};
 use crate::store::consumer::codec::{self, DecodeError};
+use crate::store::ids::KnownId;
 use crate::store::message;
 use crate::store::s2_stream::Unpacker;
 use crate::store::stream::StoreError;
 use crate::store::tar::{self, TarError};
 use admission::{FILE_COST, Meter};
+use data_encoding::BASE64;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::io::{self, BufRead, Read};
@@ -50,6 +52,7 @@ struct ArchivedState {
     first_seq: u64,
     last_seq: u64,
     consumer_count: u64,
+    ids: String,
 }
 
 /// A [`super::snapshot::Consumer`] whose configuration is not parsed yet.
@@ -239,8 +242,24 @@ fn entries<R: BufRead>(
         consumers.insert(info.name.clone(), info);
     }
     messages(&mut archive, &mut builder, info, meter, now_ns, &state)?;
+    let ids = known_ids(&state.ids, builder.last_seq(), now_ns);
+    if !ids.is_empty() {
+        builder.add_ids(ids)?;
+    }
     builder.finish()?;
     Ok(Restored { created: None, consumers: consumers.into_values().collect() })
+}
+
+/// Encodes those ids of an archive that a stream up to `last_seq` can have had by now.
+fn known_ids(text: &str, last_seq: u64, now_ns: i64) -> Vec<u8> {
+    let (mut ids, mut before) = (Vec::new(), 0);
+    for mut known in KnownId::decode_all(&BASE64.decode(text.as_bytes()).unwrap_or_default()) {
+        if before < known.seq && known.seq <= last_seq {
+            (before, known.time_ns) = (known.seq, known.time_ns.min(now_ns));
+            known.encode(&mut ids);
+        }
+    }
+    ids
 }
 
 /// Reads a consumer from its entry.

@@ -9,7 +9,7 @@ use super::super::files::{Block, BlockError};
 use super::super::hash::KeyedHash;
 use super::super::layout;
 use super::super::lengths::LengthSums;
-use super::super::snapshot::{Consumer, SnapshotError, archive, write_block};
+use super::super::snapshot::{Consumer, SnapshotError, archive, removed_ids, write_block};
 use super::super::state::BlockState;
 use super::FileStore;
 use super::disk::{BlockFile, Disk};
@@ -24,6 +24,7 @@ use std::path::PathBuf;
 pub struct Frozen {
     disk: Disk,
     state: StreamState,
+    ids: String,
     blocks: Vec<(BlockState, LengthSums, BlockFile)>,
     /// The folder of the links.
     links: PathBuf,
@@ -43,7 +44,9 @@ impl FileStore {
         let links = layout::beside(&self.dir, &format!("snapshot-{:x}", u64::from_le_bytes(id)));
         // Without the folder linking fails, too.
         let _ = disk.env.fs().create_dir_all(&links);
-        let mut frozen = Frozen { disk, state: self.short_state(), blocks: Vec::new(), links };
+        let state = self.short_state();
+        let ids = removed_ids(&self.ids, &state);
+        let mut frozen = Frozen { disk, state, ids, blocks: Vec::new(), links };
         for block in self.blocks.iter().filter(|block| block.messages > 0) {
             let file = frozen.hold(block.index)?;
             frozen.blocks.push((block.state(), block.lengths, file));
@@ -84,7 +87,7 @@ impl Frozen {
         now_ns: i64,
         chunks: Chunks<'_>,
     ) -> Result<(), SnapshotError> {
-        archive(&self.state, consumers, now_ns, chunks, |archive| {
+        archive((&self.state, &self.ids), consumers, now_ns, chunks, |archive| {
             for (state, lengths, file) in &self.blocks {
                 let path = layout::block(&self.disk.dir, state.index);
                 let hash = KeyedHash::for_block(&self.disk.stream, state.index);

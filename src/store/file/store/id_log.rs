@@ -2,16 +2,10 @@
 //!
 //! A start reads them from the records, those of removed messages too. Before a record leaves its
 //! file, its id goes to `ids.log`. A stream whose messages outlast the window never writes one.
-//!
-//! ```text
-//! record: uvarint length | ids, sealed like meta.inf | hash
-//! ```
 
-use super::super::hash::{HASH_LEN, KeyedHash};
-use super::super::{files, layout};
+use super::super::{files, id_file, layout};
 use super::disk::{FILE_MODE, gone};
 use super::{FileStore, OpenError};
-use crate::base::codec::{Cursor, put_bytes};
 use crate::base::fs::OpenMode;
 use crate::base::long_step;
 use crate::store::ids::KnownId;
@@ -82,10 +76,7 @@ impl FileStore {
             known.encode(&mut body);
             last_seq = known.seq;
         }
-        let (body, mut record) = (self.sealed(body), Vec::new());
-        put_bytes(&mut record, &body);
-        record.extend_from_slice(&KeyedHash::named(layout::IDS).sum(&[&body]));
-        Ok(Some((record, last_seq)))
+        Ok(Some((id_file::record(&self.sealed(body)), last_seq)))
     }
 
     /// Forgets the ids after `seq`, before these sequences are used again.
@@ -137,26 +128,12 @@ impl FileStore {
         Ok(())
     }
 
-    /// The ids in the file up to the first record that is torn, damaged or under another key, and
-    /// whether those are all.
+    /// The sound ids in the file, and whether those are all.
     fn read_id_log(&mut self) -> Result<(Vec<KnownId>, bool), OpenError> {
         let file = files::read_if_there(self.disk.env.fs(), &self.dir.join(layout::IDS))?;
         let file = file.unwrap_or_default();
-        let (mut cursor, mut found) = (Cursor::new(&file), Vec::new());
-        let next = |cursor: &mut Cursor<'_>| {
-            let (body, sum) = (cursor.prefixed()?, cursor.array::<HASH_LEN>()?);
-            match &self.key {
-                _ if sum != KeyedHash::named(layout::IDS).sum(&[body]) => None,
-                Some(key) => key.unseal(body).ok(),
-                None => Some(body.to_vec()),
-            }
-        };
-        let mut is_sound = true;
-        while is_sound && !cursor.is_empty() {
-            let body = next(&mut cursor);
-            is_sound = body.is_some();
-            found.extend(KnownId::decode_all(&body.unwrap_or_default()));
-        }
+        let (ids, is_sound) = id_file::read(&file, self.key.as_ref());
+        let found: Vec<_> = KnownId::decode_all(&ids).collect();
         let last_seq = found.last().map_or(0, |known| known.seq);
         self.id_log = IdLog { len: file.len() as u64, last_seq };
         Ok((found, is_sound))

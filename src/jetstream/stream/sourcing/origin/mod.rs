@@ -115,6 +115,9 @@ impl State {
 /// What has given an origin's sequences to other messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Divergence {
+    /// A new stream of that name. The mirror stops.
+    Replaced,
+    /// The same, or a restore that cannot be told from it.
     Recreated,
     /// A power cut, or the restore of an older backup.
     LostMessages,
@@ -410,7 +413,9 @@ impl Origin {
 
     /// Schedules another consumer request, with backoff.
     fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
-        if state.phase == Phase::Following && self.is_in_cluster() {
+        if state.phase == Phase::Following
+            && (self.is_in_cluster() || self.source.external.is_some())
+        {
             state.link.lose(now);
         }
         if state.link.is_starting(now) {
@@ -520,7 +525,8 @@ impl Timed for Origin {
             }
             Phase::Following => {
                 let heard = state.heard.unwrap_or(now);
-                let late = heard.after(state.link.silence(heard, SILENCE.to_std()));
+                let is_external = self.source.external.is_some();
+                let late = heard.after(state.link.silence(heard, is_external, SILENCE.to_std()));
                 if late <= now {
                     self.again(state, now);
                 } else {

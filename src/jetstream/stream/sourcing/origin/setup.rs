@@ -7,7 +7,7 @@ use crate::broker::{Arrival, Posts};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::sourcing::origin_version;
 use crate::jetstream::stream::sourcing::position::{
-    HASH_BEFORE, LastStored, RESTORED_SEQUENCE, STREAM_IDENTITY, TIME_BEFORE, number,
+    BEGAN, HASH_BEFORE, LastStored, RESTORED_SEQUENCE, STREAM_IDENTITY, TIME_BEFORE, number,
 };
 use crate::jetstream::stream::sourcing::request::{Answer, Features, Requester, SILENCE, Start};
 use crate::model::{AckPolicy, ConsumerConfig};
@@ -129,6 +129,11 @@ impl Origin {
         if let Err(error) = self.check(answer.config.as_ref()) {
             return self.refused(state, error, now);
         }
+        if self.is_mirror && self.is_of_another_stream(state, arrival) {
+            // An interest stream would keep all further messages for the consumer.
+            self.post(posts, self.delete_subject().as_bytes(), "", b"", b"");
+            return self.refused(state, self.diverged(Divergence::Replaced), now);
+        }
         (state.error, state.fails, state.stalls) = (None, 0, 0);
         let start_seq = answer.config.as_ref().map_or(0, |config| config.opt_start_seq);
         state.is_durable = answer.config.is_some_and(|config| !config.durable_name.is_empty());
@@ -181,13 +186,28 @@ impl Origin {
         self.again(state, now);
     }
 
+    /// Whether a mirror has messages that its origin has never had. It would skip as many of the origin's.
+    fn is_of_another_stream(&self, state: &State, answer: &Arrival<'_>) -> bool {
+        let Some(began_ns) = number::<i64>(answer.headers, BEGAN) else { return false };
+        let own = self.stream.upgrade().and_then(|it| it.time_of(state.progress.stream_seq));
+        let theirs = number::<i64>(answer.headers, TIME_BEFORE);
+        if state.progress.stream_seq == 0 || own.is_some() && own == theirs {
+            return false;
+        }
+        match identity_in(answer).filter(|_| !state.identity.is_empty()) {
+            Some(identity) => identity != state.identity,
+            // A mirror's store does not keep the identity.
+            None => theirs.is_some() && own.is_some_and(|own| own < began_ns),
+        }
+    }
+
     /// Notes if a mirror's origin does not have the very message that the mirror stored last.
     fn compare_last_message(&self, state: &mut State, answer: &Arrival<'_>, is_successor: bool) {
         let own = || self.stream.upgrade()?.time_of(state.progress.stream_seq);
         let times = number::<i64>(answer.headers, TIME_BEFORE).and_then(|it| Some((it, own()?)));
         match times.map(|(theirs, own)| theirs == own) {
             Some(true) => {}
-            _ if is_successor => {
+            _ if is_successor && state.progress.stream_seq > 0 => {
                 self.report_recreated();
                 state.divergence = Some(Divergence::Recreated);
             }
