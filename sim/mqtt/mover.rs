@@ -50,7 +50,7 @@ impl Mover {
     }
 }
 
-/// Moves while there are faults. A server that is cut off or frozen may publish its will late then.
+/// Moves while there are faults.
 pub async fn roam(sim: Rc<Sim>) -> Checked {
     let (mut mover, mut _open) = (Mover::new(&sim, "roamer"), None);
     while sim.phase.get() == Phase::Faults {

@@ -2,14 +2,13 @@
 
 use super::Fleet;
 use super::ledger::{COMMANDS, ONCE};
-use crate::client::{Client, Refusal};
+use crate::client::{Client, NO_MESSAGE, Refusal};
 use crate::context::{Checked, PATIENCE, SECOND, Sim};
 use crate::ensure;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-const NO_MESSAGE: u64 = 10037;
 /// The topics that the stream stores.
 const STORED: [&str; 2] = ["data/one", ONCE];
 

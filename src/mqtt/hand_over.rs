@@ -4,7 +4,7 @@
 //! Writes wait while nobody subscribes. Those that an earlier leader has not answered go to the next one again.
 
 use super::api::Api;
-use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
+use super::names::{SESSIONS, STREAMS};
 use crate::base::Clock;
 use crate::broker::{Account, Posts, Subscription};
 use crate::wire::subject;
@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
-const STREAMS: [(&str, &str); 5] = [MESSAGES, RETAINED, UNRELEASED, RELEASES, SESSIONS];
 /// Longer than a planned hand-over takes.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 const POLL: Duration = Duration::from_millis(10);

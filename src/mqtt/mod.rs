@@ -12,6 +12,8 @@
 //! retained/       retained messages
 //! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
+//! replicas.rs     how many replicas they have
+//! importers.rs    copies for the accounts that import a message
 //! user_streams.rs the user's own streams on the subjects of clients
 //! from_nats.rs    messages of NATS clients with a QoS, and retained ones
 //! api/            requests to JetStream
@@ -40,7 +42,9 @@ mod extras;
 mod from_nats;
 mod hand_over;
 mod holds;
+mod importers;
 mod names;
+mod replicas;
 mod retained;
 mod session;
 mod shared;
@@ -73,6 +77,8 @@ const MAX_ACK_PENDING: u16 = 1024;
 const AT_ONCE: usize = 64;
 /// How long a shutdown waits for sessions to be stored.
 const STOP_MAX: Duration = Duration::from_secs(2);
+/// Time between two searches for accounts that use MQTT, and after one of them has not opened.
+const SEARCH_PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
 
 /// State shared by a server's MQTT clients.
 #[derive(Debug)]
@@ -89,7 +95,7 @@ pub struct Mqtt {
 /// The MQTT state of an account.
 #[derive(Debug)]
 struct OfAccount {
-    /// Its first client opens them.
+    /// Its first client opens them, or [`Mqtt::open_accounts`].
     sessions: OnceCell<Arc<Sessions>>,
     from_nats: Queue<from_nats::Waiting>,
 }
@@ -129,6 +135,28 @@ impl Mqtt {
     fn of(&self, account: &Account) -> Arc<OfAccount> {
         let new = || Arc::new(OfAccount { sessions: OnceCell::new(), from_nats: Queue::new(1) });
         self.accounts.lock().entry_ref(&*account.name).or_insert_with(new).clone()
+    }
+
+    /// Opens the accounts whose streams are in this server's JetStream, without waiting for a client. Wills
+    /// come due there, also those of other servers. Never returns.
+    pub async fn open_accounts(self: Arc<Self>, ctx: Arc<Context>) {
+        let is_open = |account: &Account| {
+            self.accounts.lock().get(&*account.name).is_some_and(|it| it.sessions.initialized())
+        };
+        let mut pause = SEARCH_PAUSES.0;
+        loop {
+            ctx.hub.env.clock().sleep(pause).await;
+            pause = SEARCH_PAUSES.0;
+            for account in ctx.accounts.all() {
+                if !is_open(&account)
+                    && streams::are_in_own_jetstream(&ctx.hub, &account)
+                    && let Err(problem) = self.of(&account).sessions(&ctx, &account).await
+                {
+                    ctx.hub.log.debug(format_args!("Unable to open MQTT sessions: {problem}"));
+                    pause = SEARCH_PAUSES.1;
+                }
+            }
+        }
     }
 
     fn opened(&self) -> Vec<Arc<Sessions>> {

@@ -26,6 +26,8 @@ pub(super) const SESSIONS: (&str, &str) = ("$MQTT_sess", "$MQTT.sess.");
 pub(super) const UNRELEASED: (&str, &str) = ("$MQTT_qos2in", "$MQTT.qos2.in.");
 /// Stream name and subject prefix for outgoing PUBRELs that await their PUBCOMP.
 pub(super) const RELEASES: (&str, &str) = ("$MQTT_out", "$MQTT.out.");
+/// All of these streams.
+pub(super) const STREAMS: [(&str, &str); 5] = [MESSAGES, RETAINED, UNRELEASED, RELEASES, SESSIONS];
 /// The subjects of PUBRELs begin with this.
 pub(super) const RELEASE: &str = "$MQTT.out.pubrel.";
 
@@ -87,6 +89,11 @@ pub(super) fn marked_connection(block: &[u8]) -> Option<u64> {
 pub(super) fn mark_once(block: &mut Vec<u8>, scope: &str, unreleased_seq: u64) {
     block.truncate(block.len() - "\r\n".len());
     block.extend_from_slice(format!("Nats-Msg-Id:q2-{scope}{unreleased_seq}\r\n\r\n").as_bytes());
+}
+
+/// Gives the copy of a will an id, by the hash of its session and its sequence among the sessions.
+pub(super) fn mark_will(block: &mut Vec<u8>, hash: &str, seq: u64) {
+    mark_once(block, &format!("will-{hash}-"), seq);
 }
 
 const ORIGIN: &[u8] = b"Nmqtt-Origin";

@@ -1,12 +1,12 @@
 //! Creates an account's MQTT streams, and migrates the data of servers before 2.10.
 
 use super::api::{Api, Get, Nothing, RequestError, kind, unless};
+use super::hand_over::subscriptions;
 use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
 use crate::base::duration::GoDuration;
 use crate::base::json::Decoder;
 use crate::base::limits::MQTT_LISTED_STREAMS_MAX;
-use crate::base::net::Net;
-use crate::config::options::Options;
+use crate::broker::{Account, Hub};
 use crate::model::api::{CreateConsumerRequest, ListRequest, errors};
 use crate::model::{
     AckPolicy, ConsumerConfig, DeliverPolicy, DiscardPolicy, RetentionPolicy, SequencePair,
@@ -14,6 +14,7 @@ use crate::model::{
 };
 use crate::wire::mqtt::topic;
 use serde::Deserialize;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// How long moving the retained messages of an old server may take.
@@ -41,7 +42,8 @@ struct Cluster {
 
 /// The configured properties of the streams.
 pub(super) struct Wanted<'a> {
-    pub(super) replicas: i64,
+    /// See [`super::replicas::of_new_streams`].
+    pub(super) replicas: RangeInclusive<i64>,
     /// Whether the configuration names the number of replicas.
     pub(super) insists: bool,
     /// The token of the domain in subjects of sessions; empty without one.
@@ -50,19 +52,13 @@ pub(super) struct Wanted<'a> {
     pub(super) home: Option<&'a str>,
 }
 
-/// The replicas of new streams: `stream_replicas`, or one for each server that the routes name.
-pub(super) async fn replicas(net: &Net, options: &Options) -> i64 {
-    const DEFAULT_MAX: usize = 3;
-    if options.mqtt.stream_replicas > 0 {
-        return options.mqtt.stream_replicas;
-    }
-    let mut servers = 0;
-    if options.jetstream.enabled {
-        for (host, _) in options.routes.iter().filter_map(|url| url.host_and_port()) {
-            servers += net.resolve(&host, 0).await.map_or(0, |addresses| addresses.len());
-        }
-    }
-    servers.clamp(1, DEFAULT_MAX) as i64
+/// Whether the account has its streams on this server or in its cluster.
+pub(super) fn are_in_own_jetstream(hub: &Hub, account: &Account) -> bool {
+    let to = b"$MQTT.msgs.any";
+    let here = || subscriptions(account, to).iter().find_map(|sub| sub.acknowledger(to));
+    hub.cluster_acknowledger(&account.name, to)
+        .or_else(here)
+        .is_some_and(|it| it.stream == MESSAGES.0)
 }
 
 /// Creates the streams that the account does not have. Returns whether there may be sessions.
@@ -74,7 +70,7 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<bool, String>
     let stream = |(name, prefix): (&str, &str)| StreamConfig {
         name: name.to_owned(),
         subjects: subject(prefix),
-        num_replicas: wanted.replicas,
+        num_replicas: *wanted.replicas.end(),
         ..StreamConfig::default()
     };
     let sessions = StreamConfig {
@@ -135,16 +131,16 @@ async fn ensure(
     if let Some(info) = look_up().await? {
         let others = info.cluster.and_then(|cluster| cluster.replicas).map_or(0, |all| all.len());
         let replicas = others as i64 + 1;
-        if wanted.insists && replicas != wanted.replicas {
+        if wanted.insists && replicas != config.num_replicas {
             api.warn(format_args!(
                 "MQTT {what} stream replicas mismatch: current is {replicas} but configuration is {} \
                  for '{account} > {}'",
-                wanted.replicas, config.name
+                config.num_replicas, config.name
             ));
         }
         return Ok((info.config.unwrap_or_default(), false));
     }
-    match api.request::<Info>(kind::CREATE_STREAM, "STREAM.CREATE", &[&config.name], config).await {
+    match create(api, config.clone(), *wanted.replicas.start()).await {
         Ok(created) => Ok((created.config.unwrap_or_default(), true)),
         // Another server created the stream first.
         Err(e) if e.is(&errors::STREAM_NAME_EXIST) => {
@@ -152,6 +148,17 @@ async fn ensure(
             Ok((info.unwrap_or_default(), false))
         }
         Err(e) => Err(format!("create {what} stream for account {account:?}: {e}")),
+    }
+}
+
+/// Creates a stream, with fewer replicas down to `least` if it is refused.
+async fn create(api: &Api, mut config: StreamConfig, least: i64) -> Result<Info, RequestError> {
+    loop {
+        match api.request(kind::CREATE_STREAM, "STREAM.CREATE", &[&config.name], &config).await {
+            Err(e) if e.is_temporary() || e.is(&errors::STREAM_NAME_EXIST) => return Err(e),
+            Err(_) if config.num_replicas > least => config.num_replicas -= 1,
+            outcome => return outcome,
+        }
     }
 }
 

@@ -1,8 +1,11 @@
 //! Wills.
 //!
-//! A connection publishes its own will, with its own permissions, when it ends. The will of an MQTT
-//! 5 client is also stored, for whichever server finds it due after a delay or a crash. Its subject
-//! is then part of the stored subject, where permissions hold for anybody who writes there.
+//! A will is stored with the session, for whichever server finds it due: after a delay, a crash or a
+//! takeover. Its subject is part of the stored subject, where permissions hold for anybody who writes
+//! there. A connection that just ends publishes its will itself, with its own permissions.
+//!
+//! Either way, a conditional write of the session's record comes first ([`mark`]). So one server publishes
+//! the will, and none after the client has returned. If that server fails, the next one only stores the copies.
 //!
 //! The stream keeps one message for each subject. Equal retained wills without a delay share theirs,
 //! so a device that returns with a new client id replaces the will of its lost connection. That will
@@ -17,12 +20,19 @@ use super::names::{self, SESSIONS, WillHeaders};
 use super::session::Session;
 use super::session::table::Sessions;
 use super::wall_ms;
+use crate::base::json::is_zero;
 use crate::broker::{Post, Posts};
 use crate::model::api::errors;
 use crate::model::short_hash_of_bytes;
 use crate::wire::mqtt::topic::{self, WILL};
 use crate::wire::mqtt::{Place, Properties, Will};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A mark that has taken longer is written again. The client's next connection waits longer for a marked
+/// will, but not for ever.
+const MARK_TIME_MAX: Duration = Duration::from_secs(2);
+const MARKS_MAX: usize = 3;
 
 /// A will in the stream of sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +41,9 @@ pub(super) struct StoredWill {
     pub(super) seq: u64,
     /// In seconds.
     pub(super) delay: u32,
+    /// Subscribers may have got it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) published: bool,
 }
 
 impl Connection {
@@ -43,6 +56,7 @@ impl Connection {
         self.publish_now(
             &Message { subject: &subject, qos, retain, payload, extras: &extras },
             Cause::Will,
+            true,
         )
     }
 
@@ -85,7 +99,7 @@ impl Connection {
         };
         let to = sessions.subject(&format!("{WILL}.{slot}.{subject}"));
         let seq = api.put(&to, &headers, &will.payload).await?;
-        Ok(Some(Box::new(StoredWill { seq, delay: will.delay_s })))
+        Ok(Some(Box::new(StoredWill { seq, delay: will.delay_s, published: false })))
     }
 }
 
@@ -93,9 +107,27 @@ async fn fetch(api: &Api, seq: u64) -> Result<Option<api::Message>, RequestError
     unless(api.get(SESSIONS.0, Get { seq, ..Get::default() }).await, &errors::NO_MESSAGE_FOUND)
 }
 
-/// Without an answer, a live copy would be too late to trust.
-async fn is_still_stored(api: &Api, seq: u64) -> bool {
-    fetch(api, seq).await.is_ok_and(|found| found.is_some())
+/// Notes in the session's record that this server publishes its will now.
+///
+/// # Errors
+/// If another server has taken the session, or the stream is unavailable.
+pub(super) async fn mark(sessions: &Sessions, session: &Session) -> Result<(), RequestError> {
+    let set = |published| session.lock().will.iter_mut().for_each(|it| it.published = published);
+    let clock = sessions.api.hub.env.clock();
+    set(true);
+    for _ in 0..MARKS_MAX {
+        let began = clock.now();
+        match session.save_quietly(sessions).await.map_err(|unsaved| unsaved.cause) {
+            Err(problem) if problem.is_temporary() || problem.is_conflict() => {
+                set(false);
+                return Err(problem);
+            }
+            Ok(()) if !sessions.is_standalone && clock.now().since(began) > MARK_TIME_MAX => {}
+            // A full account takes no record from another server either.
+            _ => break,
+        }
+    }
+    Ok(())
 }
 
 /// Removes the session's stored will, and publishes it first if it `is_due`.
@@ -116,7 +148,7 @@ pub(super) async fn end_stored(
     });
     if let Some((subject, stored)) = own {
         if is_due {
-            publish_stored(sessions, subject, stored).await?;
+            publish_stored(sessions, session, subject, stored).await?;
         }
         api.delete_only(SESSIONS.0, seq);
     }
@@ -140,10 +172,10 @@ fn is_still_allowed(sessions: &Sessions, will: &WillHeaders<'_>, message: &Messa
     will.user.is_empty() || !users.required() || users.may_publish(will.user, subject)
 }
 
-/// Publishes a stored will, if it is valid. It fails before any live delivery if a stream is
-/// unavailable.
+/// Publishes a stored will, if it is valid. It fails if a stream is unavailable.
 async fn publish_stored(
     sessions: &Sessions,
+    session: &Session,
     name: &str,
     stored: &api::Message,
 ) -> Result<(), RequestError> {
@@ -163,9 +195,23 @@ async fn publish_stored(
     {
         return Ok(());
     }
-    let [retained, kept] = message.copies(&topic, &api.server, user);
+    let is_live = session.lock().will.as_ref().is_some_and(|will| !will.published);
+    if is_live {
+        mark(sessions, session).await?;
+    }
     let storing = retain.then(|| sessions.retained.backlog.begin());
-    // Both at once, and without a repeat: a returning device needs only two writes before it can publish.
+    if is_live {
+        let headers = message.headers();
+        let (live, mut posts) = (message.live_headers(&headers, max_payload), Posts::default());
+        let (account, to) = (&api.account, subject);
+        posts.post_unmapped(&Post { account, to, subject, reply: b"", headers: &live, payload });
+        api.send(posts);
+    }
+    let [retained, mut kept] = message.copies(&topic, &api.server, user);
+    if let Some(kept) = &mut kept {
+        names::mark_will(kept.headers.to_mut(), &session.hash, stored.seq);
+    }
+    // Both at once, and without a repeat, which could come after the messages of a device that has returned.
     let copies: Vec<_> = retained.iter().chain(&kept).collect();
     for (at, outcome) in api.put_all(&copies).await.into_iter().enumerate() {
         match outcome {
@@ -174,14 +220,5 @@ async fn publish_stored(
             _ => {}
         }
     }
-    // The device may have returned during those writes.
-    if retain && !is_still_stored(api, stored.seq).await {
-        return Ok(());
-    }
-    let headers = message.headers();
-    let (live, mut posts) = (message.live_headers(&headers, max_payload), Posts::default());
-    let (account, to) = (&api.account, subject);
-    posts.post_unmapped(&Post { account, to, subject, reply: b"", headers: &live, payload });
-    api.send(posts);
     Ok(())
 }

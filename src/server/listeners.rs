@@ -97,6 +97,7 @@ impl Server {
         let at = host_port(block.host, addr.port());
         self.0.log.info(format_args!("Listening for MQTT clients on {scheme}://{at}"));
         self.0.ctx.mqtt_port.get_or_init(|| addr.port());
+        self.0.ctx.tasks.spawn_abortable(self.0.mqtt.clone().open_accounts(self.0.ctx.clone()));
         let mqtt = self.0.mqtt.clone();
         self.accept_on(listener, "MQTT", move |ctx, stream, peer| {
             mqtt::serve(mqtt.clone(), ctx, stream, peer)

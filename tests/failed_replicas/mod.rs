@@ -26,6 +26,7 @@ mod removed_servers;
 mod repairs;
 mod restores;
 mod scaling;
+mod sessions;
 mod sources;
 mod waits;
 

@@ -179,3 +179,19 @@ fn retained_messages_are_loaded_once_unless_they_change_or_are_purged() {
         assert_eq!(subscribe().await, (0, 0, true));
     });
 }
+
+#[test]
+fn delete_markers_do_not_hide_a_purge() {
+    const SUBSCRIBE_ALL: &[u8] = b"\x82\x06\0\x01\0\x01#\0";
+    with_cluster(async |cluster| {
+        let home = cluster.retain(3).await;
+        let (device, topics) = (cluster.device(home, 0).await, 10..30);
+        let retain = |topic: u8| format!("\x33\x0a\0\x03{topic:03}\0\x01old");
+        cluster.answers(&device, topics.clone().map(retain).collect::<String>().as_bytes()).await;
+        assert!(cluster.answers(&device, SUBSCRIBE_ALL).await.ends_with(b"old"));
+        cluster.send("PUB $JS.API.STREAM.PURGE.$MQTT_rmsgs r 0\r\n\r\n").await;
+        let clear = |topic: u8| format!("\x33\x07\0\x03{topic:03}\0\x01");
+        cluster.answers(&device, (50..80).map(clear).collect::<String>().as_bytes()).await;
+        assert!(!cluster.answers(&device, SUBSCRIBE_ALL).await.ends_with(b"old"));
+    });
+}

@@ -205,3 +205,37 @@ fn a_bridge_gets_no_echo_and_keeps_the_retain_flag() {
         assert_eq!((&*message.payload, message.retain), ("other", true));
     }
 }
+
+#[test]
+fn a_reload_closes_only_clients_whose_login_has_ended() {
+    for login in ["user: all, password: all", "token: all"] {
+        let broker = Broker::with("", &format!("authorization {{ {login} }}"));
+        let mut device = broker.device("device");
+        let reload = |login: &str, count: usize| {
+            let (jetstream, port) = (nats_testkit::JETSTREAM, broker.mqtt);
+            broker.configure(&format!(
+                "{jetstream}mqtt {{ listen: 127.0.0.1:{port} }}\nauthorization {{ {login} }}"
+            ));
+            broker.signal(rustix::process::Signal::HUP);
+            let reloads = || broker.log().matches("Reloaded server configuration").count();
+            nats_testkit::eventually("it has reloaded", || (reloads() == count).then_some(()));
+        };
+        reload(login, 1);
+        device.is_quiet();
+        reload("user: all, password: other", 2);
+        assert_eq!(device.dismissal(), 0x87);
+    }
+}
+
+#[test]
+fn a_client_that_a_rate_limit_pauses_gets_its_ping_answered() {
+    let users = "authorization { users: [
+        {user: all, password: all}, {user: slow, password: slow, publish_rate: {msgs: 20}}] }";
+    let broker = Broker::with("", users);
+    let mut reader = broker.device("reader");
+    reader.subscribe("a", 0);
+    let mut device = Hello::new("device").user("slow", "slow").keep_alive(2).connect(&broker);
+    device.send(&Message::new("a", "", 0).encode(true).repeat(400));
+    device.is_quiet();
+    assert!(reader.drain().len() < 400);
+}

@@ -120,7 +120,7 @@ fn a_connect_that_its_client_has_given_up_leaves_no_will() {
     let (mut watcher, mut nats) = (broker.device("watcher"), broker.client("all"));
     watcher.subscribe("status", 0);
     // The CONNECT waits for the other server to publish this will.
-    let v5 = json!({"expiry": 600, "left": 1, "will": {"seq": 999}});
+    let v5 = json!({"expiry": 600, "left": 1, "will": {"seq": 999, "published": true}});
     let record = json!({"id": "device", "origin": "other", "v5": v5});
     nats.request(&format!("$MQTT.sess.{}", short_hash("device")), "", record.to_string());
     let texts = ["status", "offline", "all", "all"].map(text).concat();

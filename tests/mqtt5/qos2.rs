@@ -199,8 +199,7 @@ fn a_new_message_replaces_an_unreleased_one_with_its_identifier() {
 }
 
 #[test]
-#[should_panic(expected = "it is published twice")]
-fn known_issue_a_release_that_its_connection_does_not_outlast_is_published_again() {
+fn a_release_that_its_connection_does_not_outlast_is_published_once() {
     let broker = Broker::start();
     let (hello, mut reader) = (Hello::new("writer").keep(600), broker.device("reader"));
     reader.subscribe("a", 0);
@@ -210,6 +209,8 @@ fn known_issue_a_release_that_its_connection_does_not_outlast_is_published_again
     // A malformed packet ends the connection in the same read.
     writer.send(&[&ack(PUBREL, 1)[..], b"\x36\x00"].concat());
     assert_eq!(reader.message().payload, "1");
+    // No stream has to remember the message until the client returns.
+    broker.await_state("$MQTT_qos2in", "messages", 0);
     let mut writer = hello.connect(&broker);
     writer.send(&ack(PUBREL, 1));
     assert_eq!(writer.outcome(PUBCOMP).0, 1);
@@ -232,4 +233,67 @@ fn repeated_releases_precede_one_that_was_stored_meanwhile() {
     broker.client("all").request(&to, "NATS/1.0\r\nNmqtt-PubRel:7\r\n\r\n", "");
     let mut reader = hello.connect(&broker);
     assert_eq!([(); 2].map(|()| reader.outcome(PUBREL).0), [first, 7]);
+}
+
+#[test]
+fn a_release_frees_an_identifier_whose_message_does_not_come_again() {
+    for is_retained in [true, false] {
+        let mut broker = Broker::with("ack_wait: '1h'", USERS);
+        let hello = Hello::new("reader").keep(600);
+        let (mut reader, mut writer) = (hello.connect(&broker), broker.device("writer"));
+        if is_retained {
+            writer.post(&Message::new("a", "open", 2).retained());
+            reader.subscribe("a", 2);
+        } else {
+            reader.subscribe("a", 2);
+            writer.publish("a", "open", 2);
+        }
+        let id = reader.message().id;
+        if !is_retained {
+            reader.unsubscribe("a");
+        }
+        broker.signal(Signal::KILL);
+        eventually("the server has ended", || (!broker.is_running()).then_some(()));
+        broker.run();
+        assert_eq!(hello.connect(&broker).outcome(PUBREL), (id, 0));
+    }
+}
+
+#[test]
+fn messages_beyond_the_memory_of_a_connection_replace_forgotten_ones_too() {
+    let broker = Broker::start();
+    let (hello, mut reader) = (Hello::new("writer").keep(600), broker.device("reader"));
+    reader.subscribe("a", 0);
+    let send_all = |letter: &str| {
+        let mut writer = hello.connect(&broker);
+        let message = |id| Message::new("a", &letter.repeat(100_000), 2).numbered(id).encode(true);
+        (1..=44).for_each(|id| writer.send(&message(id)));
+        (1..=44).for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
+        writer
+    };
+    send_all("x").leave();
+    send_all("y").send(&ack(PUBREL, 44));
+    assert!(reader.message().payload.starts_with('y'));
+}
+
+#[test]
+fn an_import_keeps_the_qos_also_for_a_device_that_sleeps() {
+    let accounts = "accounts {
+        A { jetstream: on, users: [{user: all, password: all}], exports: [{stream: 'a.>'}] }
+        B { jetstream: on, users: [{user: b, password: b}]
+            imports: [{stream: {account: A, subject: 'a.>'}, prefix: from}] }
+    }";
+    let (broker, hello) =
+        (Broker::with("", accounts), Hello::new("reader").user("b", "b").keep(600));
+    let (mut reader, mut writer) = (hello.connect(&broker), broker.device("writer"));
+    reader.subscribe("from/#", 2);
+    for qos in 0..3 {
+        writer.publish("a/b", "awake", qos);
+        let message = reader.take();
+        assert_eq!((&*message.topic, message.qos), ("from/a/b", qos));
+    }
+    reader.is_quiet();
+    reader.leave();
+    writer.publish("a/b", "asleep", 1);
+    assert_eq!(hello.connect(&broker).take().payload, "asleep");
 }

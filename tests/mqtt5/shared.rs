@@ -155,3 +155,15 @@ fn permissions_take_the_name_of_a_share_for_its_queue_group() {
         assert_eq!(worker.take().topic, "jobs/open");
     }
 }
+
+#[test]
+fn what_one_member_cannot_take_goes_to_the_next() {
+    let broker = Broker::with("ack_wait: '1h'", USERS);
+    let small = Hello::new("small").with(long(PACKET_MAX, 200));
+    let _unable = [small, Hello::new("denied").user("some", "some")]
+        .map(|hello| member(&broker, hello, "$share/g/+/a", 1));
+    let mut able = member(&broker, Hello::new("able"), "$share/g/+/a", 1);
+    let mut writer = broker.device("writer");
+    (0..9).for_each(|_| writer.publish("secret/a", &"x".repeat(300), 1));
+    (0..9).for_each(|_| drop(able.take()));
+}

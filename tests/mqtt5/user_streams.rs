@@ -112,7 +112,7 @@ fn a_message_that_dies_with_the_leader_of_the_users_stream_goes_to_the_next_one(
 fn a_refusal_is_told_to_mqtt_5_and_counted_for_all() {
     let broker = Broker::start();
     let mut nats = broker.client("all");
-    create(&mut nats, json!({"max_msgs": 1, "discard": "new"}));
+    create(&mut nats, json!({"max_msgs": 1, "discard": "new", "max_msg_size": 200}));
     let (mut new, mut old) = (broker.device("new"), Hello::new("old").v5(false).connect(&broker));
     let message = Message::new("readings/a", "21.5", 1);
     assert_eq!([0; 2].map(|_| new.post(&message)), [0, 0x97]);
@@ -120,7 +120,8 @@ fn a_refusal_is_told_to_mqtt_5_and_counted_for_all() {
     assert_eq!(new.outcome(PUBREC), (7, 0));
     new.send(&ack(PUBREL, 7));
     assert_eq!(new.outcome(PUBCOMP), (7, 0x92));
-    [1, 2].into_iter().for_each(|qos| old.publish("readings/a", "21.5", qos));
+    // No room would help these.
+    [1, 2].into_iter().for_each(|qos| old.publish("readings/a", &"x".repeat(200), qos));
     old.is_quiet();
     let line = r#"Stream "READINGS" has refused a message to "readings.a": maximum messages"#;
     eventually("it is logged", || broker.log().contains(line).then_some(()));

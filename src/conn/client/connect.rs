@@ -425,7 +425,7 @@ impl Session {
 
     /// Whether the client's user is gone or in another account. The client is then disconnected
     /// without an error, so that it connects again. As upstream, this includes a client that named
-    /// a user although none are configured.
+    /// a user although no `users` are configured, unless it is one of MQTT, which always names one.
     fn has_moved(&self, options: &Connect) -> bool {
         let is_unnamed = options.nkey.is_empty() && options.user.is_empty();
         if is_unnamed || self.admits_strangers() || self.who.client.is_vouched_for() {
@@ -434,6 +434,10 @@ impl Session {
         let settings = self.who.ctx().settings.load();
         match settings.authenticator.account_of(&options.nkey, &options.user) {
             Some(account) => account.unwrap_or(GLOBAL_ACCOUNT) != self.who.account.name,
+            None if self.who.client.speaks_mqtt() => {
+                let (client, user) = (&self.who.client, self.who.client.configured_user());
+                !user.is_empty() && !settings.authenticator_for(client.listener).knows(&user)
+            }
             None => true,
         }
     }

@@ -83,6 +83,16 @@ pub(super) async fn respond(
     }
 }
 
+const SUBPROTOCOL: &str = "Sec-WebSocket-Protocol";
+
+/// The first of MQTT's subprotocols that a request offers. A browser refuses any other answer.
+fn mqtt_subprotocol(request: &Request) -> &'static str {
+    let offers = |name: &&str| {
+        request.values(SUBPROTOCOL).flat_map(|it| it.split(',')).any(|it| it.trim() == *name)
+    };
+    ["mqtt", "mqttv3.1", "mqttv3.1.1", "mqttv5"].into_iter().find(offers).unwrap_or("mqtt")
+}
+
 /// Validates a request and builds its response.
 fn judge(
     options: &Options,
@@ -100,7 +110,7 @@ fn judge(
         .map_err(|e| Refused::new(403, format!("origin not allowed: {e}")))?;
     let compression = request.compression().filter(|_| block.compression);
     let unmasked = request.leaves_out_masks();
-    let named = (protocol == Protocol::Mqtt).then_some(("Sec-WebSocket-Protocol", "mqtt"));
+    let named = (protocol == Protocol::Mqtt).then(|| (SUBPROTOCOL, mqtt_subprotocol(request)));
     let headers = block.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let headers = named.into_iter().chain(headers);
     let answer = handshake::Accepted { key, compression, unmasked }.encode(headers);

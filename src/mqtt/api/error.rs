@@ -71,6 +71,14 @@ impl RequestError {
             || self.is(&errors::STREAM_DUPLICATE_MESSAGE_CONFLICT)
     }
 
+    /// Whether a stream has refused a message for lack of room, which may come.
+    pub(in crate::mqtt) fn is_full(&self) -> bool {
+        let limit = self.described(&errors::stream_store_failed(""));
+        self.is(&errors::ACCOUNT_RESOURCES_EXCEEDED)
+            || self.is(&errors::INSUFFICIENT_RESOURCES)
+            || limit.is_some_and(|it| it.starts_with("maximum "))
+    }
+
     /// What a client of MQTT 5 is told about a message that a stream has refused.
     pub(in crate::mqtt) fn reason(&self) -> Reason {
         let limits = [

@@ -259,6 +259,12 @@ impl Api {
         posts.post(&self.post(subject, b"", b"", b"-NAK"));
     }
 
+    /// Like [`Self::reject`], after a pause.
+    pub(super) fn reject_for(&self, posts: &mut Posts, subject: &[u8], pause: Duration) {
+        let nak = format!(r#"-NAK {{"delay":{}}}"#, pause.as_nanos());
+        posts.post(&self.post(subject, b"", b"", nak.as_bytes()));
+    }
+
     /// Posts a pull request for a consumer of messages.
     pub(super) fn pull(&self, posts: &mut Posts, consumer: &str, inbox: &str, request: &str) {
         if let Ok(to) = self.subject("CONSUMER.MSG.NEXT", &[MESSAGES.0, consumer]) {

@@ -82,6 +82,7 @@ impl Api {
         };
         let forgotten: Vec<_> =
             self.storing.lock().extract_if(|_, stored| of_client(stored)).collect();
+        client.note_unstored();
         client.paid(forgotten.len() as u32, &[], &[]);
     }
 
@@ -115,10 +116,11 @@ impl Api {
             storing.stored_at(seq);
         }
         let failure = outcome.err().filter(|_| kept == Kept::Not);
-        match &failure {
-            Some(problem) if problem.is_temporary() => client.note_outage(),
-            Some(_) => self.count_refusal(),
-            None => {}
+        if let Some(problem) = &failure {
+            client.note_unstored();
+            if !problem.is_temporary() {
+                self.count_refusal();
+            }
         }
         if failure.is_some()
             || settled.client.as_ref().is_some_and(|last| !Arc::ptr_eq(last, &client))
@@ -139,7 +141,7 @@ impl Api {
                 client.refuse_withheld(*identifier, Reason::QUOTA);
                 // A client that cannot be told gets no ack, and so sends the message again.
                 let is_told = *identifier != 0 && client.peer().version == Version::V5;
-                if *qos > 0 && !is_told && e.is_temporary() {
+                if *qos > 0 && !is_told && (e.is_temporary() || e.is_full()) {
                     client.endpoint.close(CloseReason::ProtocolViolation);
                 }
             }
@@ -196,13 +198,5 @@ impl Api {
             self.send(copies.for_new_leaders(self, is_awaited));
         }
         Ok(())
-    }
-
-    /// Like [`Self::settle`], for a client that is closed. Returns whether the streams were available.
-    pub(in crate::mqtt) async fn settle_closed(&self, client: &Arc<Receiver>) -> bool {
-        let is_settled =
-            self.hub.env.clock().timeout(self.timeout, client.settled()).await.is_some();
-        self.forget(client);
-        is_settled && !client.has_met_outage()
     }
 }

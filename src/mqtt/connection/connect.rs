@@ -2,6 +2,7 @@
 
 use super::Connection;
 use super::ended::Ended;
+use super::pings::Pings;
 use crate::auth::claims::{User, decode};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_ALIASES_MAX, MQTT_RECEIVE_MAX};
@@ -28,9 +29,9 @@ const SLOW_CONNECT: Duration = Duration::from_millis(500);
 /// How often a new connection reads a record that another server is working on, and the pause before
 /// each repetition.
 const ATTEMPTS: (usize, Duration) = (40, Duration::from_millis(25));
-/// The pauses, in milliseconds, in which another server may publish a due will. They grow, since the
+/// The pauses, in milliseconds, in which another server may finish a will. They grow, since the
 /// record is read after each, and may be large.
-const WILL_PAUSES_MS: [u64; 6] = [25, 25, 50, 100, 250, 550];
+const WILL_PAUSES_MS: [u64; 11] = [10, 15, 25, 50, 100, 200, 400, 700, 1000, 1000, 1500];
 
 /// What the server grants, if that is not what the client asked for.
 #[derive(Default)]
@@ -128,7 +129,7 @@ impl Connection {
         self.client.set_max_inflight(max_ack_pending(options));
         self.client.enter(link.clone());
         (self.link, self.will) = (Some(link.clone()), connect.will.take().map(Box::new));
-        self.pings.keep_alive_s = connect.keep_alive_s;
+        self.pings = Pings::new(connect.keep_alive_s, began);
         if connect.keep_alive_s > 0 {
             client.expect_every(Duration::from_millis(u64::from(connect.keep_alive_s) * 1500));
         }
@@ -172,8 +173,8 @@ impl Connection {
         let clock = sessions.api.hub.env.clock();
         loop {
             let session = self.find(sessions, &connect.client_id).await?;
-            // The will must come once, and before all that this connection publishes.
-            if sessions.is_will_due_elsewhere(&session)
+            // The will must come before all that this connection publishes.
+            if sessions.is_will_published_elsewhere(&session)
                 && let Some(pause) = waits.next()
             {
                 clock.sleep(Duration::from_millis(pause)).await;
@@ -189,12 +190,29 @@ impl Connection {
                 ));
             }
             reserved.begin_claim();
-            let present = self
-                .take(sessions, &session, connect, began)
-                .await
-                .inspect_err(|_| sessions.abandon(&session))?;
+            let (present, will_is_due) = {
+                let (state, now_ms) = (session.lock(), wall_ms(&sessions.api.hub));
+                let present = !connect.clean && state.is_present(now_ms);
+                let has_passed = state.will_due_ms().is_some_and(|at| at <= now_ms);
+                let is_begun = state.will.as_ref().is_some_and(|will| will.published);
+                (present, !present || has_passed || is_begun || state.will_delay_s() == Some(0))
+            };
+            let taken = match Box::pin(will::end_stored(sessions, &session, will_is_due)).await {
+                // The server that the client comes from has been faster.
+                Err(problem) if problem.is_conflict() && attempts.next().is_some() => {
+                    sessions.remove(&session);
+                    continue;
+                }
+                Err(problem) => Err(unable(problem)),
+                Ok(()) => self.take(sessions, &session, connect, (present, began)).await,
+            };
+            taken.inspect_err(|_| sessions.abandon(&session))?;
             // Save even if nothing changed, so that other servers see the takeover.
             let Err(unsaved) = session.save(sessions).await else {
+                {
+                    let mut state = session.lock();
+                    state.connection = state.record;
+                }
                 reserved.end_claim(&session);
                 return Ok((session, present));
             };
@@ -249,34 +267,21 @@ impl Connection {
         }
     }
 
-    /// Attaches the client to the session. Returns CONNACK's "session present" flag.
+    /// Attaches the client to the session, which begins anew unless it is `present`.
     async fn take(
         &mut self,
         sessions: &Sessions,
         session: &Arc<Session>,
         connect: &Connect,
-        began: Mono,
-    ) -> Result<bool, Ended> {
-        let now_ms = wall_ms(&sessions.api.hub);
-        let (had_record, present, will_is_due) = {
-            let state = session.lock();
-            let has_passed = |at: Option<u64>| at.is_some_and(|at| at <= now_ms);
-            let present = state.record > 0
-                && !connect.clean
-                && state.expiry_s > 0
-                && !has_passed(state.ends_ms());
-            // A connection on another server publishes a will without a delay itself.
-            let has_delay = state.will_delay_s().is_some_and(|seconds| seconds > 0);
-            (state.record > 0, present, has_passed(state.will_due_ms()) || has_delay && !present)
-        };
-        will::end_stored(sessions, session, will_is_due).await.map_err(unable)?;
-        if had_record && !present {
+        (present, began): (bool, Mono),
+    ) -> Result<(), Ended> {
+        if !present && session.lock().record > 0 {
             session.clear(sessions, true).await.map_err(unable)?;
         }
         if self.has_given_up(began).await {
             return Err(CloseReason::ClientClosed.into());
         }
-        let will = match connect.will.as_ref().filter(|_| self.version == Version::V5) {
+        let will = match &connect.will {
             Some(will) => self
                 .store_will(sessions, session, will, connect.session_expiry_s)
                 .await
@@ -287,7 +292,7 @@ impl Connection {
             let mut state = session.lock();
             (state.is_v5, state.expiry_s) = (self.version == Version::V5, connect.session_expiry_s);
             (state.left_ms, state.is_unsaved, state.will) = (None, false, will);
-            state.holder = Arc::downgrade(&self.client);
+            (state.holder, state.connection) = (Arc::downgrade(&self.client), u64::MAX);
             state.outbox.rewind();
             if present {
                 state.outbox.pause_for_recall();
@@ -296,7 +301,7 @@ impl Connection {
             state.live = Live { requests, ..Live::default() };
         }
         sessions.add(session);
-        Ok(present)
+        Ok(())
     }
 
     /// Sends the CONNACK.

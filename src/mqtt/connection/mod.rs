@@ -10,6 +10,7 @@
 //! publish.rs      PUBLISH
 //! unconfirmed.rs  messages that the user's own stream stores, until its ack
 //! unreleased.rs   messages with QoS 2, until their PUBREL
+//! releases.rs     the same, from then on
 //! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
 //! routes.rs       the NATS subscriptions and consumers behind them
 //! matches.rs      the retained messages that a SUBSCRIBE gets
@@ -25,6 +26,7 @@ mod matches;
 mod pings;
 pub(super) mod publish;
 mod recall;
+mod releases;
 mod routes;
 mod subscribe;
 mod unconfirmed;
@@ -61,7 +63,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
 use unconfirmed::Unconfirmed;
-use unreleased::Unreleased;
+use unreleased::{Step, Unreleased};
 
 /// Upper bound on the bytes of a PUBLISH besides its payload: the longest topic plus framing.
 const HEAD_MAX: usize = 65_535 + 16;
@@ -130,6 +132,8 @@ enum TurnEnd {
     Settle,
     /// The next message must wait until the server knows the user's streams, or that of this subject.
     Streams(Option<Vec<u8>>),
+    /// The next packet of an exchange with QoS 2 must wait for this.
+    Unreleased(Step),
     /// A consumer has lost deliveries.
     Recall,
     /// The settings changed.
@@ -263,9 +267,10 @@ impl Connection {
                     Ok(())
                 }
                 TurnEnd::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,
-                TurnEnd::Settle | TurnEnd::Streams(_) | TurnEnd::Recall => {
-                    Box::pin(self.wait(turn)).await
-                }
+                TurnEnd::Settle
+                | TurnEnd::Streams(_)
+                | TurnEnd::Unreleased(_)
+                | TurnEnd::Recall => Box::pin(self.wait(turn)).await,
                 TurnEnd::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
                     self.follow_identity()
@@ -302,6 +307,7 @@ impl Connection {
             return TurnEnd::End(ended);
         }
         let Some(throttle) = self.inner.who.client.throttle() else { return TurnEnd::Yield };
+        self.answer_late_pings().await;
         let _place = self.inner.pause(&throttle).await;
         if let Some(reason) = self.client.endpoint.closing() {
             return TurnEnd::End(reason.into());
@@ -534,6 +540,11 @@ impl Connection {
                         // The stream would take it for a copy of the message that is being released.
                         return Ok(Some(TurnEnd::Settle));
                     }
+                    if packet.qos == 2
+                        && let Some(step) = self.step_before_publish(&packet)
+                    {
+                        return Ok(Some(TurnEnd::Unreleased(step)));
+                    }
                     if packet.qos > 0
                         && std::mem::replace(&mut last_topic, packet.topic) != packet.topic
                         && let Some(subject) = self.unasked_subject(packet.topic)
@@ -561,7 +572,16 @@ impl Connection {
                     self.trace_in(ack.name(), || format!("pi={}", ack.identifier));
                     acks.push(ack);
                 }
-                kind::PUBREL if self.release(outlet, Ack::read(kind, body)?.identifier)? => {}
+                kind::PUBREL => {
+                    let identifier = Ack::read(kind, body)?.identifier;
+                    if let Some(step) = self.step_before_release(identifier, rest) {
+                        return Ok(Some(TurnEnd::Unreleased(step)));
+                    }
+                    if !self.release(outlet, identifier)? {
+                        *used += len;
+                        return Ok(Some(TurnEnd::Packet(kind, body.to_vec())));
+                    }
+                }
                 kind => {
                     *used += len;
                     return Ok(Some(TurnEnd::Packet(kind, body.to_vec())));
@@ -651,7 +671,7 @@ impl Connection {
         self.client.is_settled()
             && !self.client.is_withholding()
             && !self.client.has_released()
-            && !self.unreleased.as_ref().is_some_and(|all| all.is_releasing())
+            && !self.is_releasing()
     }
 
     /// Takes a turn that waits for JetStream. No PINGREQ is read meanwhile, so none is missed.
@@ -662,6 +682,7 @@ impl Connection {
             TurnEnd::Streams(subject) => {
                 allowance.admit(Box::pin(self.await_streams(subject))).await
             }
+            TurnEnd::Unreleased(step) => allowance.admit(Box::pin(self.take_step(step))).await,
             TurnEnd::Recall => allowance.admit(Box::pin(self.recall_lost())).await,
             _ => allowance.admit(pin!(self.settle())).await,
         };
@@ -694,8 +715,8 @@ impl Connection {
         }
         let refusal = self.refusal.take();
         if endpoint.closing().is_some() {
-            // A store may have failed, so the withheld answers stay, and no release is completed.
-            self.unreleased = None;
+            // A store may have failed, so the withheld answers stay.
+            Box::pin(self.finish_releases()).await;
             return Ok(());
         }
         let mut answers = self.client.take_withheld();

@@ -15,10 +15,17 @@ const AHEAD: (usize, usize) = (4 * READ_SCRATCH, 16 << 10);
 /// The search for a PINGREQ behind packets that wait.
 #[derive(Debug, Default)]
 pub(super) struct Pings {
-    pub(super) keep_alive_s: u16,
+    keep_alive_s: u16,
     /// Whether the last search has found one, which is still unanswered.
     is_found: bool,
     next_search: Mono,
+}
+
+impl Pings {
+    pub(super) fn new(keep_alive_s: u16, now: Mono) -> Self {
+        let next_search = now.after(Duration::from_secs(keep_alive_s.into()) / 4);
+        Self { keep_alive_s, is_found: false, next_search }
+    }
 }
 
 impl Connection {

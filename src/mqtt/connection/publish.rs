@@ -5,7 +5,7 @@
 
 use super::Connection;
 use super::ended::Ended;
-use super::unconfirmed::{Destination, once};
+use super::unconfirmed::{Destination, Repeat, id_scope, once};
 use crate::base::Mono;
 use crate::base::limits::MQTT_ALIASES_MAX;
 use crate::base::text::quote;
@@ -13,6 +13,7 @@ use crate::broker::cache::Scope;
 use crate::broker::{Batch, Post, Publication, Workspace};
 use crate::mqtt::api::{Question, Stored, Then};
 use crate::mqtt::extras::Extras;
+use crate::mqtt::importers::Importers;
 use crate::mqtt::names::{self, MESSAGES, RETAINED};
 use crate::mqtt::retained::Retained;
 use crate::mqtt::retained::Storing;
@@ -109,11 +110,13 @@ pub(crate) struct Outlet<'a> {
     pub(crate) now: Mono,
     /// The subject of the last message with QoS 1 or 2, and the user's stream for it.
     last: (SmallVec<[u8; 64]>, Option<Destination>),
+    /// False if subscribers may have got the message already, so that only streams get it.
+    is_live: bool,
 }
 
 impl<'a> Outlet<'a> {
     pub(crate) fn new(batch: &'a mut Batch, now: Mono) -> Self {
-        Self { batch, messages: Vec::new(), now, last: Default::default() }
+        Self { batch, messages: Vec::new(), now, last: Default::default(), is_live: true }
     }
 }
 
@@ -197,7 +200,7 @@ impl Connection {
         cause: Cause,
     ) -> Result<(), Ended> {
         let Message { subject, qos, payload, .. } = *message;
-        let (Outlet { batch, messages, now, last }, max) = (outlet, self.max_payload());
+        let (Outlet { batch, messages, now, last, is_live }, max) = (outlet, self.max_payload());
         let headers = message.headers();
         let live = message.live_headers(&headers, max);
         self.check_payload(message.size(), live.len())?;
@@ -244,11 +247,23 @@ impl Connection {
             {
                 self.refusal = Some(Ack::new(kind::PUBACK, identifier));
             }
-            batch.deliver(&self.inner.who.publisher(*now), &publication, result);
+            if *is_live {
+                batch.deliver(&self.inner.who.publisher(*now), &publication, result);
+            }
             return Ok(());
         }
         let mapped = Message { subject: result.delivered_as(subject), ..*message };
         self.retain(&mapped, storing, cause, *now);
+        let live =
+            match (qos > 0).then(|| self.store_for_importers(&mapped, &live, cause)).flatten() {
+                Some(marked) => {
+                    let at = publication.at;
+                    messages.truncate(at);
+                    publication = write(messages, subject, reply, (&marked, payload));
+                    Cow::Owned(marked)
+                }
+                None => live,
+            };
         if let Some(link) = self.link.as_ref().filter(|_| qos > 0 && cause != Cause::Will) {
             if *last.0 != *mapped.subject {
                 let destination = Destination::of(&link.sessions, mapped.subject, &result);
@@ -271,8 +286,29 @@ impl Connection {
         if qos > 0 {
             self.store(&mapped, headers, cause);
         }
-        batch.deliver(&self.inner.who.publisher(*now), &publication, result);
+        if *is_live {
+            batch.deliver(&self.inner.who.publisher(*now), &publication, result);
+        }
         Ok(())
+    }
+
+    /// Stores a message for the accounts that import it. Returns new headers for the `live` one if there are any.
+    fn store_for_importers(
+        &mut self,
+        message: &Message<'_>,
+        live: &[u8],
+        cause: Cause,
+    ) -> Option<Vec<u8>> {
+        let link = self.link.as_ref()?;
+        let importers = Importers::of(&link.sessions.api.account, message.subject)?;
+        let marked = importers.mark(live);
+        if self.max_payload().is_some_and(|max| marked.len() + message.payload.len() > max) {
+            return None;
+        }
+        let scope = id_scope(link);
+        let once = if let Cause::Release(seq) = cause { Some((&*scope, seq)) } else { None };
+        importers.store(&mut self.posts, message, once);
+        Some(marked)
     }
 
     /// Notes a message with a response topic. Returns its number, and the subject on which NATS
@@ -298,7 +334,12 @@ impl Connection {
                 names::mark_once(headers.to_mut(), &link.sessions.domain, seq);
                 Then::Nothing
             }
-            Cause::Will => Then::Nothing,
+            Cause::Will => {
+                if let Some(seq) = self.stored_will {
+                    names::mark_will(headers.to_mut(), &link.session.hash, seq);
+                }
+                Then::Nothing
+            }
         };
         let mut to = SmallVec::<[u8; 128]>::from_slice(MESSAGES.1.as_bytes());
         to.extend_from_slice(message.subject);
@@ -390,16 +431,24 @@ impl Connection {
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
     }
 
-    /// Publishes a message outside of a batch.
-    pub(crate) fn publish_now(&mut self, message: &Message<'_>, cause: Cause) -> Result<(), Ended> {
+    /// Publishes a message outside of a batch. Unless it `is_live`, only streams get it.
+    pub(crate) fn publish_now(
+        &mut self,
+        message: &Message<'_>,
+        cause: Cause,
+        is_live: bool,
+    ) -> Result<(), Ended> {
         let hub = self.inner.who.hub.clone();
         let now = hub.env.clock().now();
         let published = Workspace::with(&hub, |_, batch| {
-            let mut outlet = Outlet::new(batch, now);
+            let mut outlet = Outlet { is_live, ..Outlet::new(batch, now) };
             let published = self.publish(&mut outlet, message, cause);
             outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
             published
         });
+        if !is_live {
+            self.repeat(Repeat::All);
+        }
         if !self.is_held() || cause == Cause::Will {
             self.send_posts();
         }

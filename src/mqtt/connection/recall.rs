@@ -237,6 +237,15 @@ impl Connection {
         if let Some(covered) = covered.filter(|_| state.is_held_by(&self.client)) {
             let ack_floor = info.as_ref().map_or(0, |info| info.ack_floor.stream_seq);
             state.outbox.recalled(name, covered, ack_floor);
+            let route = state.live.routes.get(config.deliver_subject.as_bytes());
+            if scope == Scope::All
+                && !sessions.is_standalone
+                && route.is_some_and(|route| route.terms.qos == 2)
+                && let Some(Info { delivered, .. }) =
+                    info.as_ref().filter(|it| it.may_have_later_acks())
+            {
+                state.outbox.void(name, delivered.consumer_seq, delivered.stream_seq);
+            }
         }
         Ok(info.filter(|info| info.num_ack_pending > 0).map(|info| Pending {
             stream,
@@ -335,6 +344,14 @@ async fn info_of_leader(
             Ok(_) if !may_wait() => return Err(RequestError::no_leader()),
             _ => api.hub.env.clock().sleep(ELECTION_PAUSE).await,
         }
+    }
+}
+
+impl Info {
+    /// Whether the consumer may have acks above its ack floor.
+    fn may_have_later_acks(&self) -> bool {
+        let above = self.delivered.consumer_seq.saturating_sub(self.ack_floor.consumer_seq);
+        self.num_ack_pending > 0 && above > self.num_ack_pending as u64
     }
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Subscriptions that take longer than this to set up are logged.
-const LONG: Duration = Duration::from_millis(100);
+const LONG: Duration = Duration::from_secs(1);
 
 /// A subscription that a client asks for.
 pub(super) struct Asked {
@@ -169,7 +169,8 @@ impl Connection {
                 has_changed |= link.session.lock().subs.insert(&one.filter, one.terms);
             }
             let took = clock.now().since(start);
-            if took > LONG {
+            if took > LONG && client.ctx().first_in_a_while("Took too long to process subscription")
+            {
                 let (subject, took) = (&*one.filter.pattern, go_duration(took));
                 client.log_warn(&format!(
                     "Took too long to process subscription for {subject:?}: {took}"
@@ -242,6 +243,10 @@ impl Connection {
         }
         if has_any {
             self.client.deliver_now(|delivery| delivery.outbox.put_retained_first(paused_at));
+            // No consumer would repeat one with QoS 2 after a crash, so the record lists its identifier.
+            if link.session.lock().has_open_identifiers() {
+                link.session.save_quietly(&link.sessions).await?;
+            }
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use super::ended::Ended;
 use super::publish::{Cause, Message};
 use crate::base::text::quote;
 use crate::base::{Mono, Rng};
-use crate::broker::{Acknowledger, Matched, Post, Posts};
+use crate::broker::{Acknowledger, CloseReason, Matched, Post, Posts};
 use crate::model::api::errors;
 use crate::model::short_hash;
 use crate::mqtt::api::{LOOK_INTERVAL, RequestError, kind, timed_out};
@@ -17,7 +17,7 @@ use crate::mqtt::hand_over::{Leader, subscriptions};
 use crate::mqtt::names::mark_once;
 use crate::mqtt::session::table::Sessions;
 use crate::mqtt::user_streams::UserStreams;
-use crate::wire::mqtt::topic;
+use crate::wire::mqtt::{Version, topic};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -43,13 +43,30 @@ impl Destination {
 
 /// The headers of a live message for the user's stream. One with QoS 2 gets an id, so that it is stored once.
 pub(super) fn once<'a>(link: &Link, headers: &'a [u8], cause: Cause) -> Cow<'a, [u8]> {
-    let (Link { sessions, session }, mut headers) = (link, Cow::from(headers));
+    let mut headers = Cow::from(headers);
     if let Cause::Release(seq) = cause {
-        // A stream that imports the message may get those of other accounts and domains, too.
-        let client = format!("{} {} {}", sessions.api.account.name, sessions.domain, session.id);
-        mark_once(headers.to_mut(), &format!("{}-", short_hash(&client)), seq);
+        mark_once(headers.to_mut(), &id_scope(link), seq);
     }
     headers
+}
+
+/// Sets the ids of a client apart in a stream that also gets those of other accounts and domains.
+pub(super) fn id_scope(Link { sessions, session }: &Link) -> String {
+    let client = format!("{} {} {}", sessions.api.account.name, sessions.domain, session.id);
+    format!("{}-", short_hash(&client))
+}
+
+/// Which messages their stream gets again.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Repeat {
+    /// Those that its last leader has lost.
+    Lost,
+    /// Also those that it has refused for now.
+    Refused,
+    /// The oldest one. Later ones could pass it when the stream has room for a few.
+    First,
+    /// All that it has not answered.
+    All,
 }
 
 /// A message that its stream has not confirmed.
@@ -191,7 +208,7 @@ impl Connection {
                 None => {
                     let has_news = || is_over() || streams.answer(number).is_some();
                     if clock.timeout(LOOK_INTERVAL, client.woken(has_news)).await.is_none() {
-                        self.repeat(false);
+                        self.repeat(Repeat::Lost);
                         self.answer_late_pings().await;
                     }
                 }
@@ -205,13 +222,26 @@ impl Connection {
                     let extra = Duration::from_micros(all.rng.below(pause.as_micros() as u64));
                     clock.timeout(pause + extra, client.woken(&is_over)).await;
                     pause = (pause * 3 / 2).min(PAUSES.1);
-                    self.repeat(true);
+                    self.repeat(Repeat::Refused);
+                    self.answer_late_pings().await;
+                }
+                // MQTT 3.1.1 cannot refuse a message, so its client waits for room. If the connection
+                // ended at once, it would return in a tight loop.
+                Some(Err(problem)) if problem.is_full() && self.version == Version::V3 => {
+                    if is_late {
+                        self.log_refusal(&sessions, &problem);
+                        return Err(CloseReason::ProtocolViolation.into());
+                    }
+                    // The answer to a later message may be as old as the wait for an earlier one.
+                    let left = pause.saturating_sub(clock.now().since(first.at));
+                    clock.timeout(left, client.woken(&is_over)).await;
+                    pause = (pause * 3 / 2).min(PAUSES.1);
+                    self.repeat(Repeat::First);
                     self.answer_late_pings().await;
                 }
                 Some(answer) => {
-                    if let Some((sent, problem)) = all.pop().zip(answer.err()) {
-                        self.note_refusal(&sessions, &sent, &problem);
-                    }
+                    answer.err().iter().for_each(|problem| self.note_refusal(&sessions, problem));
+                    self.unconfirmed.iter_mut().for_each(|all| drop(all.pop()));
                     (since, pause) = (clock.now(), PAUSES.0);
                 }
             }
@@ -220,9 +250,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends messages to the stream of the oldest one again: those that it `was_refused`, or else
-    /// those that it has lost.
-    fn repeat(&mut self, was_refused: bool) {
+    /// Sends messages to the stream of the oldest one again.
+    pub(super) fn repeat(&mut self, which: Repeat) {
         let Some(all) = &mut self.unconfirmed else { return };
         let Unconfirmed { sessions, sent, .. } = &mut **all;
         let (api, streams) = (&sessions.api, &sessions.user_streams);
@@ -238,15 +267,18 @@ impl Connection {
         let now = api.hub.env.clock().now();
         // A client with the same subject on its server hides the subscription of a new leader.
         let is_lost = first.destination.leader.replace(Leader::among(subs.iter(), &stream.pattern))
-            || now.since(first.at) >= api.timeout;
-        if !was_refused && !is_lost {
+            || now.since(first.at) >= api.timeout
+            || which == Repeat::All;
+        if which == Repeat::Lost && !is_lost {
             return;
         }
         let (before, mut posts) = (first.destination.clone(), Posts::default());
-        for one in sent.iter_mut().filter(|one| one.destination.stream == before.stream) {
+        let count = if which == Repeat::First { 1 } else { sent.len() };
+        let same = |one: &&mut Sent| one.destination.stream == before.stream;
+        for one in sent.iter_mut().take(count).filter(same) {
             let is_due = match streams.answer(one.number) {
                 None => is_lost,
-                Some(answer) => answer.is_err_and(|problem| problem.asks_to_wait()),
+                Some(answer) => answer.is_err_and(|it| it.asks_to_wait() || which == Repeat::First),
             };
             if is_due {
                 streams.expect(one.number, &self.client.endpoint, &stream);
@@ -261,20 +293,30 @@ impl Connection {
         api.send(posts);
     }
 
-    /// Handles a message that its stream refuses for good. MQTT 3.1.1 has no packet to say so, and its
-    /// client gets a plain ack, or it would reconnect and repeat the message without end.
-    #[cold]
-    fn note_refusal(&mut self, sessions: &Sessions, sent: &Sent, problem: &RequestError) {
+    fn oldest_unconfirmed(&self) -> Option<&Sent> {
+        self.unconfirmed.as_ref()?.sent.front()
+    }
+
+    /// Logs and counts the refusal of the oldest message.
+    fn log_refusal(&self, sessions: &Sessions, problem: &RequestError) {
+        let Some(sent) = self.oldest_unconfirmed() else { return };
         let (stream, subject) = (sent.destination.stream.stream.as_bytes(), quote(&sent.subject));
         let text =
             format!("Stream {} has refused a message to {subject}: {problem}", quote(stream));
         self.client.log_error(&sessions.api.account, &text);
         sessions.api.count_refusal();
-        match (sent.cause, &mut self.unreleased) {
-            (Cause::Packet(identifier), _) => {
+    }
+
+    /// Handles the refusal of the oldest message. A client of MQTT 3.1.1 gets a plain ack for one that
+    /// no stream will ever take, or it would repeat that without end.
+    #[cold]
+    fn note_refusal(&mut self, sessions: &Sessions, problem: &RequestError) {
+        self.log_refusal(sessions, problem);
+        match (self.oldest_unconfirmed().map(|sent| sent.cause), &mut self.unreleased) {
+            (Some(Cause::Packet(identifier)), _) => {
                 self.client.refuse_withheld(identifier, problem.reason())
             }
-            (Cause::Release(seq), Some(unreleased)) => unreleased.note_refusal(seq),
+            (Some(Cause::Release(seq)), Some(unreleased)) => unreleased.note_refusal(seq),
             _ => {}
         }
     }

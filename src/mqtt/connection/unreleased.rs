@@ -1,59 +1,83 @@
-//! A client's messages with QoS 2, from their PUBLISH to their PUBCOMP.
+//! A client's messages with QoS 2, from their PUBLISH to their PUBREL.
 //!
-//! A stream keeps each until its PUBREL, which may come on another connection. The connection also
-//! keeps them in memory, so that it handles the PUBRELs of one read together: it publishes their
-//! messages, waits until those are stored, removes the unreleased copies, and sends the PUBCOMPs.
+//! A stream keeps a copy of each, since the PUBREL may come on another connection. That one lists the copies
+//! first. A connection also keeps its own messages in memory.
 
 use super::Connection;
 use super::ended::Ended;
-use super::publish::{Cause, Message, Outlet};
+use super::publish::Message;
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
 use crate::base::sorted::SortedSet;
 use crate::broker::CloseReason;
 use crate::model::api::errors;
-use crate::mqtt::all;
-use crate::mqtt::api::{self, Get, RequestError, Stored, Then, unless};
+use crate::mqtt::Pace;
+use crate::mqtt::api::{self, Get, Stored, Then, unless};
 use crate::mqtt::delivery::receiver::{Kept, Link};
 use crate::mqtt::extras::Extras;
 use crate::mqtt::names::{
     UNRELEASED, mark_connection, marked_connection, read_unreleased, unreleased,
 };
-use crate::wire::mqtt::publish::DUP;
-use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Version, kind, topic};
+use crate::wire::mqtt::{Malformed, Publish, Version};
 use hashbrown::HashMap;
 
-/// The unreleased messages that came on this connection.
+/// The most copies that are listed: one for each identifier, and as many late ones.
+const LISTED_MAX: usize = 2 << 16;
+
+/// The client's messages that have no PUBCOMP yet.
 #[derive(Debug, Default)]
 pub(super) struct Unreleased {
-    by_identifier: HashMap<u16, Entry>,
-    /// The size of the copies.
+    pub(super) by_identifier: HashMap<u16, Entry>,
+    /// How many of them came on earlier connections.
+    inherited: usize,
+    /// The size of those in memory.
     bytes: usize,
-    /// Identifier and sequence of those that are published, and still in the stream.
-    released: Vec<(u16, u64)>,
+    /// Identifier and sequence of those that are [`Phase::Published`].
+    pub(super) published: Vec<(u16, u64)>,
     /// The sequences of those among them that the user's stream has refused.
-    refused: SortedSet<u64>,
-    /// The identifiers of new messages for which the stream has an earlier one.
+    pub(super) refused: SortedSet<u64>,
+    /// The identifiers of new messages for which the stream has a late copy.
     displaced: SortedSet<u16>,
-    /// The stream is known to have none from earlier connections.
-    are_all: bool,
-    /// The number of this connection in its copies. It must not change.
+    /// The number of this connection in its copies.
     connection: Option<u64>,
+    /// Whether the session outlives the connection, so that its record has to know of releases.
+    pub(super) lasts: bool,
 }
 
-#[derive(Debug)]
-struct Entry {
-    /// 0 until it is stored, and if the stream has an earlier message instead.
-    seq: u64,
-    /// `None` if there was no room, or it is not the stored message.
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    /// 0 until it is stored.
+    pub(super) seq: u64,
+    pub(super) phase: Phase,
+    /// `None` if there was no room, or it came on an earlier connection.
     copy: Option<Held>,
-    /// The client has not sent it before.
-    is_new: bool,
-    is_released: bool,
+    is_inherited: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    #[default]
+    Received,
+    /// The session's record has its release.
+    Released,
+    /// Subscribers have got it, and streams are storing it.
+    Published,
+    /// An earlier release has not come to its end. Subscribers may have got it, and streams may lack it.
+    Interrupted,
+}
+
+/// What JetStream has to do before the next packet is handled.
+pub(super) enum Step {
+    /// List the copies of earlier connections.
+    List,
+    /// Remove the one with this identifier, which the client has forgotten.
+    Remove(u16),
+    /// Record the release of the messages with these identifiers.
+    Release(Vec<u16>),
 }
 
 #[derive(Debug)]
-struct Held {
+pub(super) struct Held {
     subject: Box<[u8]>,
     payload: Box<[u8]>,
     retain: bool,
@@ -61,7 +85,7 @@ struct Held {
 }
 
 impl Held {
-    fn message(&self) -> Message<'_> {
+    pub(super) fn message(&self) -> Message<'_> {
         let Self { subject, payload, retain, extras } = self;
         Message { subject, qos: 2, retain: *retain, payload, extras }
     }
@@ -76,35 +100,34 @@ fn size(message: &Message<'_>) -> usize {
     message.subject.len() + message.size()
 }
 
+impl Entry {
+    /// One that is only in the stream.
+    pub(super) fn stored(seq: u64, phase: Phase) -> Self {
+        Self { seq, phase, ..Self::default() }
+    }
+}
+
 impl Unreleased {
-    fn new(link: &Link) -> Box<Self> {
-        let connection = link.session.connection_number(&link.sessions);
-        Box::new(Self { connection, ..Self::default() })
-    }
-
-    /// Whether PUBRELs wait for their PUBCOMP.
-    pub(super) fn is_releasing(&self) -> bool {
-        !self.released.is_empty()
-    }
-
     /// Whether the PUBREL with this identifier waits for its PUBCOMP.
     pub(super) fn releases(&self, identifier: u16) -> bool {
-        self.by_identifier.get(&identifier).is_some_and(|entry| entry.is_released)
+        self.by_identifier.get(&identifier).is_some_and(|entry| entry.phase == Phase::Published)
     }
 
     pub(super) fn note_refusal(&mut self, seq: u64) {
         self.refused.insert(seq);
     }
 
-    fn take_copy(&mut self, identifier: u16) -> Option<Held> {
+    pub(super) fn take_copy(&mut self, identifier: u16) -> Option<Held> {
         let copy = self.by_identifier.get_mut(&identifier)?.copy.take()?;
         self.bytes -= size(&copy.message());
         Some(copy)
     }
 
-    fn forget(&mut self, identifier: u16) {
+    pub(super) fn forget(&mut self, identifier: u16) -> Option<Entry> {
         self.take_copy(identifier);
-        self.by_identifier.remove(&identifier);
+        let entry = self.by_identifier.remove(&identifier)?;
+        self.inherited -= usize::from(entry.is_inherited);
+        Some(entry)
     }
 
     fn note(&mut self, identifier: u16, kept: Kept) {
@@ -113,20 +136,83 @@ impl Unreleased {
         };
         match kept {
             Kept::At(seq) => entry.seq = seq,
-            Kept::Before if std::mem::take(&mut entry.is_new) => {
-                _ = self.displaced.insert(identifier)
-            }
-            Kept::Before if self.displaced.contains(&identifier) => {}
-            Kept::Before => {
-                self.take_copy(identifier);
-                self.are_all = false;
-            }
-            Kept::Not => self.forget(identifier),
+            Kept::Before => _ = self.displaced.insert(identifier),
+            Kept::Not => _ = self.forget(identifier),
         }
     }
 }
 
 impl Connection {
+    /// What has to be done before a PUBLISH with QoS 2 is handled.
+    pub(super) fn step_before_publish(&self, packet: &Publish<'_>) -> Option<Step> {
+        let Some(all) = &self.unreleased else { return Some(Step::List) };
+        let is_inherited = all.inherited > 0
+            && all.by_identifier.get(&packet.identifier).is_some_and(|it| it.is_inherited);
+        (is_inherited && !packet.dup).then_some(Step::Remove(packet.identifier))
+    }
+
+    pub(super) async fn take_step(&mut self, step: Step) -> Result<(), Ended> {
+        let Some(link) = self.link.clone() else { return Ok(()) };
+        match step {
+            Step::List => self.unreleased = Some(self.list(&link).await?),
+            Step::Remove(identifier) => {
+                if let Some(entry) = self.unreleased.as_mut().and_then(|all| all.forget(identifier))
+                {
+                    link.sessions.api.delete(UNRELEASED.0, entry.seq).await?;
+                }
+            }
+            Step::Release(identifiers) => {
+                self.settle().await?;
+                self.record_releases(&link, &identifiers).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the messages that earlier connections have left, and removes late copies.
+    async fn list(&self, Link { sessions, session }: &Link) -> Result<Box<Unreleased>, Ended> {
+        let (api, filter) = (&sessions.api, session.unreleased_subject("*"));
+        let (mut received, lasts, may_have_any) = {
+            let state = session.lock();
+            (state.received.clone(), state.expiry_s > 0, state.may_have_unreleased)
+        };
+        let connection = session.connection_number(sessions);
+        let mut all = Box::new(Unreleased { connection, lasts, ..Unreleased::default() });
+        let (mut seq, mut last, mut pace) = (0_u64, 0, Pace::new(api.hub.env.clock()));
+        for _ in (0..LISTED_MAX).take_while(|_| may_have_any) {
+            let next = Get { seq: seq.saturating_add(1), next_by_subj: &filter, ..Get::default() };
+            let Some(found) = unless(api.get(UNRELEASED.0, next).await, &errors::NO_MESSAGE_FOUND)?
+            else {
+                break;
+            };
+            let writer = marked_connection(&found.hdrs);
+            if self.client.is_overtaken() {
+                return Err(CloseReason::DuplicateClientId.into());
+            }
+            seq = found.seq;
+            let identifier = found.subject.rsplit('.').next().and_then(|it| it.parse().ok());
+            if let Some(identifier) = identifier.filter(|_| !received.is_late(seq, writer)) {
+                let phase =
+                    if received.is_released(seq) { Phase::Interrupted } else { Phase::Received };
+                // The client may have moved on unnoticed, and its next connection's copy must stay.
+                let is_inherited = writer.zip(connection).is_none_or(|(writer, own)| writer < own);
+                all.by_identifier
+                    .insert(identifier, Entry { seq, phase, copy: None, is_inherited });
+                last = seq;
+            } else {
+                api.delete(UNRELEASED.0, seq).await?;
+            }
+            pace.keep().await;
+        }
+        all.inherited = all.by_identifier.values().filter(|it| it.is_inherited).count();
+        received.listed = connection.map(|own| (own, last)).unwrap_or_default();
+        let mut state = session.lock();
+        if state.is_held_by(&self.client) {
+            (state.received, state.may_have_unreleased) = (received, last > 0);
+        }
+        Ok(all)
+    }
+
     /// Stores a QoS 2 message until its PUBREL. The stream rejects a duplicate, and the client gets
     /// a PUBREC either way.
     pub(super) fn keep_unreleased(
@@ -151,11 +237,14 @@ impl Connection {
             self.deny(message.subject, 2, identifier);
             return Ok(());
         }
-        let Some(link @ Link { sessions, session }) = &self.link else { return Ok(()) };
-        let all = self.unreleased.get_or_insert_with(|| Unreleased::new(link));
+        let (Some(Link { sessions, session }), Some(all)) = (&self.link, &mut self.unreleased)
+        else {
+            return Ok(());
+        };
         mark_connection(&mut headers, all.connection);
         if !all.by_identifier.contains_key(&identifier) {
-            let open = all.by_identifier.len() - all.released.len();
+            let open =
+                (all.by_identifier.len() - all.inherited).saturating_sub(all.published.len());
             if self.version == Version::V5 && open >= MQTT_RECEIVE_MAX.into() {
                 return Err(Malformed::ReceiveMaximum.into());
             }
@@ -164,13 +253,8 @@ impl Connection {
                 let (subject, payload) = (message.subject.into(), message.payload.into());
                 Held { subject, payload, retain: message.retain, extras: message.extras.clone() }
             });
-            all.by_identifier.insert(
-                identifier,
-                Entry { seq: 0, copy, is_new: !packet.dup, is_released: false },
-            );
-            let mut state = session.lock();
-            all.are_all |= state.unreleased == 0;
-            state.unreleased += 1;
+            all.by_identifier.insert(identifier, Entry { copy, ..Entry::default() });
+            session.lock().may_have_unreleased = true;
         }
         let stored = Stored { client: self.client.clone(), then: Then::Receive(identifier) };
         let to = session.unreleased_subject(identifier);
@@ -188,8 +272,7 @@ impl Connection {
         }
     }
 
-    /// Stores new messages in the place of earlier ones with their identifiers, which no PUBREL will
-    /// release: a client has forgotten them, or a stalled server stored them after the client had left.
+    /// Stores new messages in the place of late copies with their identifiers.
     pub(super) async fn replace_leftovers(&mut self) -> Result<(), Ended> {
         let (Some(Link { sessions, session }), Some(all)) = (&self.link, &mut self.unreleased)
         else {
@@ -231,138 +314,7 @@ impl Connection {
             copy.extras.write(&mut headers);
             mark_connection(&mut headers, all.connection);
             *seq = api.put(&subject, &headers, &copy.payload).await?;
-            all.are_all = false;
         }
         Ok(())
     }
-
-    /// Handles a PUBREL in the batch, if its message is stored and in memory. Returns whether it is.
-    pub(super) fn release(
-        &mut self,
-        outlet: &mut Outlet<'_>,
-        identifier: u16,
-    ) -> Result<bool, Ended> {
-        let Some(all) = &mut self.unreleased else { return Ok(false) };
-        let entry = all.by_identifier.get_mut(&identifier);
-        let Some(entry) = entry.filter(|entry| entry.seq > 0 && entry.copy.is_some()) else {
-            return Ok(false);
-        };
-        entry.is_released = true;
-        let seq = entry.seq;
-        all.released.push((identifier, seq));
-        let Some(copy) = all.take_copy(identifier) else { return Ok(false) };
-        self.trace_in("PUBREL", || format!("pi={identifier}"));
-        self.publish(outlet, &copy.message(), Cause::Release(seq)).map(|()| true)
-    }
-
-    /// Handles any other PUBREL, by the message in the stream.
-    pub(super) async fn release_stored(&mut self, identifier: u16) -> Result<(), Ended> {
-        self.trace_in("PUBREL", || format!("pi={identifier}"));
-        let Some(link) = self.link.clone() else { return Ok(()) };
-        let Link { sessions, session } = &link;
-        let answer = Ack::new(kind::PUBCOMP, identifier);
-        let subject = session.unreleased_subject(identifier);
-        let last = Get { last_by_subj: &subject, ..Get::default() };
-        let mut kept =
-            unless(sessions.api.get(UNRELEASED.0, last).await, &errors::NO_MESSAGE_FOUND)?;
-        self.unreleased.get_or_insert_with(|| Unreleased::new(&link)).forget(identifier);
-        let writer = kept.as_ref().and_then(|kept| marked_connection(&kept.hdrs));
-        let is_late = writer.is_some_and(|it| session.lock().repeats.is_late(identifier, it));
-        if let Some(late) = kept.take_if(|_| is_late) {
-            sessions.api.delete(UNRELEASED.0, late.seq).await?;
-        }
-        let Some(kept) = kept else {
-            // An earlier PUBREL has published the message.
-            self.client.send_acks(&[answer.because(Reason::UNKNOWN_IDENTIFIER)]);
-            return Ok(());
-        };
-        // Any client with the permission may have written the record.
-        let (flags, stored) = read_unreleased(&kept.hdrs).unwrap_or_default();
-        let topic = topic::from_subject(stored).unwrap_or_default();
-        let Ok(subject) = topic::to_subject(&topic) else {
-            sessions.api.delete_only(UNRELEASED.0, kept.seq);
-            self.client.send_acks(&[answer]);
-            return Err("invalid message in QoS2 PUBREL stream".to_owned().into());
-        };
-        // Its PUBLISH may have come to another server, and this one's JetStream may have stopped since the PUBREL.
-        if let Some(to) = self.unasked_subject(&topic) {
-            sessions.learn(&to).await;
-        }
-        let is_over = || self.client.endpoint.closing().is_some();
-        sessions.user_streams.list(&sessions.api, is_over).await?;
-        let all = self.unreleased.get_or_insert_with(|| Unreleased::new(&link));
-        let is_new = writer == all.connection && flags & DUP == 0;
-        let entry = Entry { seq: kept.seq, copy: None, is_new, is_released: true };
-        all.by_identifier.insert(identifier, entry);
-        all.released.push((identifier, kept.seq));
-        let (retain, extras) = (flags & 1 != 0, &Extras::stored(&kept.hdrs));
-        let message = Message { subject: &subject, qos: 2, retain, payload: &kept.data, extras };
-        self.publish_now(&message, Cause::Release(kept.seq))?;
-        self.settle().await
-    }
-
-    /// Removes the released messages from their stream, and sends their PUBCOMPs. Their published
-    /// copies must be stored by now: after a failure, the client repeats the PUBREL.
-    pub(super) async fn complete_releases(&mut self) -> Result<(), Ended> {
-        let (Some(link), Some(unreleased)) = (&self.link, &mut self.unreleased) else {
-            return Ok(());
-        };
-        let released = std::mem::take(&mut unreleased.released);
-        if released.is_empty() {
-            return Ok(());
-        }
-        save_repeats(link, unreleased, &released).await?;
-        released.iter().for_each(|(identifier, _)| unreleased.forget(*identifier));
-        remove(link, unreleased, released.iter().map(|(_, seq)| *seq).collect()).await?;
-        {
-            let mut state = link.session.lock();
-            let least = unreleased.by_identifier.len() + usize::from(!unreleased.are_all);
-            state.unreleased = state.unreleased.saturating_sub(released.len()).max(least);
-        }
-        let refused = std::mem::take(&mut unreleased.refused);
-        // A PUBCOMP has only this one code for a failure.
-        let answer = |(identifier, seq): &(u16, u64)| match refused.contains(seq) {
-            true => Ack::new(kind::PUBCOMP, *identifier).because(Reason::UNKNOWN_IDENTIFIER),
-            false => Ack::new(kind::PUBCOMP, *identifier),
-        };
-        self.client.send_acks(&released.iter().map(answer).collect::<Vec<_>>());
-        Ok(())
-    }
-}
-
-/// Writes to the session's record which of these messages an earlier connection may have sent too.
-/// Until they are removed, their own copies keep a late one out of the stream.
-async fn save_repeats(link: &Link, all: &Unreleased, released: &[(u16, u64)]) -> Result<(), Ended> {
-    let Some(connection) = all.connection else { return Ok(()) };
-    let mut is_changed = false;
-    for (identifier, _) in released {
-        if all.by_identifier.get(identifier).is_some_and(|entry| !entry.is_new) {
-            link.session.lock().repeats.note(*identifier, connection);
-            is_changed = true;
-        }
-    }
-    if is_changed {
-        Box::pin(link.session.save(&link.sessions)).await?;
-    }
-    Ok(())
-}
-
-/// Removes messages from the stream: with one purge if they are the session's oldest.
-async fn remove(link: &Link, rest: &mut Unreleased, seqs: Vec<u64>) -> Result<(), RequestError> {
-    let (api, filter) = (&link.sessions.api, link.session.unreleased_subject("*"));
-    let (first, last) =
-        (seqs.iter().copied().min().unwrap_or(0), seqs.iter().copied().max().unwrap_or(0));
-    if seqs.len() > 1 && rest.by_identifier.values().all(|entry| entry.seq > last) {
-        if !rest.are_all {
-            let oldest =
-                api.get(UNRELEASED.0, Get { next_by_subj: &filter, ..Get::default() }).await;
-            rest.are_all = oldest.is_ok_and(|oldest| oldest.seq >= first);
-        }
-        if rest.are_all {
-            return api.purge(UNRELEASED.0, &filter, last.saturating_add(1)).await;
-        }
-    }
-    let deleted =
-        all(seqs.into_iter().map(|seq| api.delete(UNRELEASED.0, seq)).collect::<Vec<_>>()).await;
-    deleted.into_iter().collect()
 }

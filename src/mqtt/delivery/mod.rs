@@ -28,7 +28,7 @@ use super::session::Session;
 use super::session::subs::Terms;
 use super::session::table::Sessions;
 use super::shared::Pulls;
-use super::wall_ms;
+use super::{importers, wall_ms};
 use crate::base::small_map::SmallMap;
 use crate::base::{Mono, long_step};
 use crate::broker::batch::Publisher;
@@ -41,7 +41,12 @@ use outbox::{Outbox, Sink, Source};
 use requests::Requests;
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 use writer::{Outgoing, Writer};
+
+/// A shared message that was too large for its members this often, in about five minutes, is dropped.
+const OFFERS_MAX: u64 = 100;
+const OFFER_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The routes of a connection, by subscription id.
 pub(super) type Routes = SmallMap<Box<[u8]>, Route>;
@@ -146,10 +151,11 @@ impl Delivery<'_> {
         // Skip deliveries of JetStream consumers, which an MQTT client cannot acknowledge.
         let is_delivery = arrival.reply.starts_with(b"$JS.ACK.");
         let consumed = is_delivery && by.endpoint.service().is_some();
+        let account = &self.sessions.api.account;
         let by_consumer = (route.terms.qos > 0 || route.keeps_consumer || route.way == Way::Group)
             && published_qos(arrival.headers).is_some_and(|qos| qos > 0)
-            // A message of a stream import is stored only in the exporter's account.
-            && by.scope.account.id == self.sessions.api.account.id;
+            && (by.scope.account.id == account.id
+                || importers::is_kept(arrival.headers, account, arrival.subject));
         if by_consumer
             && by.now < route.holds_until
             && let Some(publisher) = by.connection()
@@ -238,7 +244,7 @@ impl Delivery<'_> {
         let share = if is_shared { self.pulls.share_name(consumer) } else { "" };
         let is_denied = self.is_denied(subject, share.as_bytes());
         if is_denied && is_shared {
-            // Without an ack, the message goes to another member after `ack_wait`.
+            self.offer_to_next(arrival.reply, delivered.times);
             return None;
         }
         let is_own = route.terms.no_local && is_from(arrival.headers, &self.session.hash);
@@ -250,9 +256,20 @@ impl Delivery<'_> {
         };
         let qos = published.min(route.terms.qos);
         let message = self.outgoing(route, topic, arrival, qos, Extras::stored);
+        if is_shared && delivered.times < OFFERS_MAX && !self.writer.fits(&message) {
+            self.offer_to_next(arrival.reply, delivered.times);
+            return None;
+        }
         let (key, again) = ((consumer.clone(), delivered.seq), delivered.times > 1);
         self.outbox.delivered(key, arrival.reply, again, message, &mut self.writer);
         Some(())
+    }
+
+    /// Has another member of a shared subscription get a message. The pauses grow, since this one may be the
+    /// only one that waits.
+    fn offer_to_next(&mut self, ack: &[u8], times: u64) {
+        let pause = Duration::from_millis(times.saturating_mul(times)).min(OFFER_PAUSE_MAX);
+        self.writer.api.reject_for(self.writer.posts, ack, pause);
     }
 
     fn release(&mut self, consumer: &str, arrival: &Arrival<'_>) -> Sent {

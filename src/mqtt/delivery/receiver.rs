@@ -41,8 +41,8 @@ pub(crate) struct Receiver {
     /// The answers that wait until a message is in all of its streams, or one with QoS 2 has replaced
     /// an earlier one.
     withheld: Mutex<Option<Box<Withheld>>>,
-    /// Whether a stream was unavailable for one of its messages.
-    has_met_outage: AtomicBool,
+    /// Whether one of its messages was refused, or its answer given up.
+    has_unstored: AtomicBool,
     /// Whether the client has sent a DISCONNECT.
     has_disconnected: AtomicBool,
     /// Whether messages wait behind lost deliveries, which the reader must recall.
@@ -94,7 +94,7 @@ impl Receiver {
                 kept: Mutex::new(Rank::Leaf, Vec::new()),
                 released: Mutex::new(Rank::Leaf, Vec::new()),
                 withheld: Mutex::new(Rank::Leaf, None),
-                has_met_outage: AtomicBool::new(false),
+                has_unstored: AtomicBool::new(false),
                 has_disconnected: AtomicBool::new(false),
                 has_gap: AtomicBool::new(false),
                 is_gone: AtomicBool::new(false),
@@ -170,12 +170,13 @@ impl Receiver {
         *released = released.split_off(count);
     }
 
-    pub(crate) fn note_outage(&self) {
-        self.has_met_outage.store(true, Ordering::Relaxed);
+    pub(crate) fn note_unstored(&self) {
+        self.has_unstored.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn has_met_outage(&self) -> bool {
-        self.has_met_outage.load(Ordering::Relaxed)
+    /// Whether MQTT's streams are known to have all messages of the connection.
+    pub(crate) fn has_stored_all(&self) -> bool {
+        self.is_settled() && !self.has_unstored.load(Ordering::Relaxed) && !self.is_overtaken()
     }
 
     /// Whether the reader must recall lost deliveries. A gap that stays open is told again.

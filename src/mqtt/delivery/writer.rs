@@ -69,6 +69,20 @@ impl Outgoing<'_> {
         self.topic.len() + self.payload.len() + self.extras.properties().bytes().len()
     }
 
+    /// Replaces `all` by the properties of its packet. `left_ms` is the time until it expires.
+    #[inline]
+    fn write_properties(&self, left_ms: Option<u64>, all: &mut Vec<u8>) {
+        all.clear();
+        all.extend_from_slice(self.extras.properties().bytes());
+        if let Some(ms) = left_ms {
+            let seconds = ms.saturating_add(500) / 1000;
+            Property::MessageExpiry(u32::try_from(seconds).unwrap_or(u32::MAX)).write(all);
+        }
+        if self.id > 0 {
+            Property::SubscriptionId(Varint(self.id)).write(all);
+        }
+    }
+
     pub(crate) fn into_owned(self) -> Outgoing<'static> {
         let Self { topic, payload, extras, qos, retain, id } = self;
         let (topic, payload) = (topic.into_owned().into(), payload.into_owned().into());
@@ -103,6 +117,17 @@ impl<'a> Writer<'a> {
     ) -> Self {
         let (out, properties) = (Vec::new(), Vec::new());
         Self { client, api, posts, peer: client.peer(), lasts, aliases, out, properties }
+    }
+
+    /// Whether a message is within the client's maximum packet size.
+    pub(crate) fn fits(&mut self, message: &Outgoing<'_>) -> bool {
+        let Outgoing { topic, payload, extras, qos, retain, .. } = message;
+        message.write_properties(extras.expires_ms, &mut self.properties);
+        let properties =
+            (self.peer.version == Version::V5).then(|| Properties::written(&self.properties));
+        let (qos, retain) = (*qos, *retain);
+        let packet = Publish { topic, identifier: 1, qos, dup: false, retain, properties, payload };
+        packet.size() <= self.peer.packet_max
     }
 
     pub(crate) fn write_ack(&mut self, ack: Ack) {
@@ -143,7 +168,7 @@ impl Sink for Writer<'_> {
 
     #[inline]
     fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool {
-        let Outgoing { topic, payload, extras, qos, retain, id } = message;
+        let Outgoing { topic, payload, extras, qos, retain, .. } = message;
         let left_ms = extras.expires_ms.map(|at| at.saturating_sub(wall_ms(&self.api.hub)));
         // A delivery that has begun is completed, also if the message has expired since.
         if left_ms == Some(0) && !dup {
@@ -153,15 +178,7 @@ impl Sink for Writer<'_> {
         let mut packet = Publish { topic, identifier, qos, dup, retain, properties: None, payload };
         if self.peer.version == Version::V5 {
             let all = &mut self.properties;
-            all.clear();
-            all.extend_from_slice(extras.properties().bytes());
-            if let Some(ms) = left_ms {
-                let seconds = ms.saturating_add(500) / 1000;
-                Property::MessageExpiry(u32::try_from(seconds).unwrap_or(u32::MAX)).write(all);
-            }
-            if *id > 0 {
-                Property::SubscriptionId(Varint(*id)).write(all);
-            }
+            message.write_properties(left_ms, all);
             let plain = Publish { properties: Some(Properties::written(all)), ..packet };
             if let Some((alias, is_known)) = self.peer.alias(self.aliases, &plain) {
                 Property::TopicAlias(alias).write(all);

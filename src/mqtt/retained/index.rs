@@ -8,6 +8,7 @@ use super::backlog::Backlog;
 use super::position::Position;
 use super::subjects::{Entry, Subjects};
 use super::{Retained, is_storable};
+use crate::base::Mono;
 use crate::base::cache::Cached;
 use crate::base::limits::MQTT_INDEX_SLACK;
 use crate::base::lock::{Mutex, Rank};
@@ -40,6 +41,8 @@ pub(crate) struct Index {
     /// Whether the consumer has delivered all messages that existed at its start.
     complete: watch::Sender<bool>,
     marker_added: Notify,
+    /// How many delete markers the stream may have, and until when.
+    markers: Mutex<(u64, Mono)>,
 }
 
 impl Index {
@@ -52,6 +55,7 @@ impl Index {
             backlog: Backlog::new(),
             complete: watch::Sender::new(false),
             marker_added: Notify::new(),
+            markers: Mutex::new(Rank::Leaf, (0, Mono(0))),
         }
     }
 
@@ -193,6 +197,9 @@ impl Index {
         let Some(message) = Retained::read(headers, payload) else { return };
         let is_ours = message.origin == api.server;
         let (entry, life) = if payload.is_empty() {
+            let (now, mut markers) = (api.hub.env.clock().now(), self.markers.lock());
+            *markers =
+                (if now < markers.1 { markers.0 + 1 } else { 1 }, now.after(2 * MARKER_LIFE));
             (None, is_ours.then_some(MARKER_LIFE))
         } else {
             let has_source = is_ours && is_storable(&message.source);
@@ -263,12 +270,17 @@ impl Index {
         );
     }
 
-    /// Whether the stream has at least as many messages as the index: it also holds delete markers.
+    /// Whether the stream has as many messages as the index, besides newer ones and delete markers.
     /// If not, it may have been purged.
     pub(crate) async fn agrees_with_stream(&self, api: &Api) -> bool {
-        let indexed = self.position.lock().indexed;
+        let Ok(state) = api.state(RETAINED.0).await else { return false };
+        let position = self.position.lock();
+        let (markers, until) = *self.markers.lock();
+        let markers = if api.hub.env.clock().now() < until { markers } else { 0 };
+        let newer = state.last_seq.saturating_sub(position.indexed);
         let count = self.subjects.lock().entries().len() as u64;
-        api.state(RETAINED.0).await.is_ok_and(|it| it.messages >= count && it.last_seq >= indexed)
+        state.last_seq >= position.indexed
+            && state.messages >= count.saturating_add(markers).saturating_add(newer)
     }
 
     /// Loads the last message of a subject, which was `seq` in the index.

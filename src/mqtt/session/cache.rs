@@ -44,7 +44,10 @@ impl State {
     /// About its memory without the places in the outbox, which have a budget of their own.
     pub(super) fn cached_size(&self) -> usize {
         let subs = self.record_size() + self.subs.len() * FILTER_SIZE;
-        SESSION_SIZE + subs + self.outbox.completed_size() + size_of_val(&self.repeats.0[..])
+        SESSION_SIZE
+            + subs
+            + self.outbox.completed_size()
+            + size_of_val(&self.received.released[..])
     }
 }
 

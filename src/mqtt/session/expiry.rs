@@ -92,14 +92,11 @@ impl Sessions {
         self.deadlines.set(&session.hash, self.api.hub.env.clock().now().after(wait));
     }
 
-    /// Whether the server that keeps a session's deadlines should be publishing its will.
-    pub(crate) fn is_will_due_elsewhere(&self, session: &Session) -> bool {
+    /// Whether another server is publishing a session's will.
+    pub(crate) fn is_will_published_elsewhere(&self, session: &Session) -> bool {
         let state = session.lock();
-        state.foreign.is_some()
-            && state.will_due_ms().is_some_and(|at| {
-                // That server's clock may be ahead.
-                state.will_delay_s() == Some(0) || at <= wall_ms(&self.api.hub)
-            })
+        state.will.as_ref().is_some_and(|will| will.published)
+            && state.foreign.as_ref().is_some_and(|server| !self.watch.is_silent(server))
     }
 
     /// Does what is due for a session, and notes when more will be.
@@ -152,6 +149,7 @@ impl Sessions {
         if will_is_due {
             will::end_stored(self, session, true).await?;
             session.lock().is_unsaved = true;
+            self.flush_routes().await;
         }
         if is_over {
             self.remove(session);
@@ -166,6 +164,17 @@ impl Sessions {
         let state = session.lock();
         let next = state.will_due_ms().or(state.ends_ms());
         Ok(next.map(|at| Duration::from_millis(at.saturating_sub(now_ms).min(u32::MAX.into()))))
+    }
+
+    /// Waits until the other servers of the cluster have what this one has published. A client's next
+    /// connection may be on one of those, and its messages take other ways.
+    pub(crate) async fn flush_routes(&self) {
+        /// A server that takes longer to answer will count as dead.
+        const ROUND_TRIP_MAX: Duration = Duration::from_millis(1500);
+        if !self.is_standalone {
+            let flushed = self.api.account.sublist.flush_routes();
+            self.api.hub.env.clock().timeout(ROUND_TRIP_MAX, flushed).await;
+        }
     }
 
     async fn claim(&self, session: &Session) -> Result<(), RequestError> {
@@ -193,7 +202,7 @@ impl Sessions {
         client.gone().await;
         {
             let mut state = session.lock();
-            if state.outbox.identified().next().is_none() {
+            if state.outbox.identified().next().is_none() && !state.lists_identifiers {
                 return;
             }
             // As for all others, the expiry and the will's delay begin when a server is back.

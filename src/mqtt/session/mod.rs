@@ -3,7 +3,7 @@
 //! ```text
 //! subs.rs      its subscriptions
 //! record.rs    its stored form
-//! repeats.rs   its messages with QoS 2 of which a copy may come late
+//! received.rs  what that says about the client's messages with QoS 2
 //! table.rs     the sessions of an account
 //! takeover.rs  ends the connection that has one, for a new connection
 //! cache.rs     how many of them stay in memory without a client
@@ -17,8 +17,8 @@
 mod cache;
 mod expiry;
 mod orphans;
+mod received;
 mod record;
-mod repeats;
 pub(super) mod subs;
 pub(super) mod table;
 pub(super) mod takeover;
@@ -41,9 +41,9 @@ use crate::base::small_map::SmallMap;
 use crate::model::api::errors;
 use crate::model::short_hash;
 use crate::wire::mqtt::connect::is_token;
+pub(super) use received::Received;
 pub(super) use record::Memberships;
 use record::Record;
-use repeats::Repeats;
 use serde::de::DeserializeOwned;
 use std::sync::{Arc, Weak};
 use subs::Subs;
@@ -83,6 +83,8 @@ pub(super) struct State {
     pub(super) will: Option<Box<StoredWill>>,
     /// Sequence of its record; 0 if there is none.
     pub(super) record: u64,
+    /// The sequence of the record that its latest connection has written first.
+    pub(super) connection: u64,
     /// The record lacks that the client has left.
     pub(super) is_unsaved: bool,
     /// The other server whose record it was read from, unless it was written since.
@@ -93,9 +95,11 @@ pub(super) struct State {
     /// The consumer of PUBRELs.
     pub(super) releases: Option<Box<Durable>>,
     pub(super) outbox: Outbox,
-    /// Above 0 if QoS 2 messages of the client may wait for their PUBREL.
-    pub(super) unreleased: usize,
-    pub(super) repeats: Repeats,
+    /// Whether its record lists some of the outbox's open identifiers.
+    pub(super) lists_identifiers: bool,
+    /// Whether messages with QoS 2 of the client may wait for their PUBREL.
+    pub(super) may_have_unreleased: bool,
+    pub(super) received: Received,
     pub(super) live: Live,
 }
 
@@ -203,9 +207,10 @@ impl Session {
 
     async fn write(&self, sessions: &Sessions, about: (&'static str, &str)) -> Result<(), Unsaved> {
         let (api, is_long) = (&sessions.api, self.lock().record_size() >= LONG_RECORD);
-        let (record, seq) = long_step::run_if(is_long, || {
+        let (record, seq, lists_identifiers) = long_step::run_if(is_long, || {
             let state = self.lock();
-            (json::compact(&Record::of(&api.server, &self.id, &state)), state.record)
+            let record = json::compact(&Record::of(&api.server, &self.id, &state));
+            (record, state.record, state.has_open_identifiers())
         });
         let headers = match seq {
             0 => String::new(),
@@ -234,24 +239,24 @@ impl Session {
             }
         };
         let mut state = self.lock();
-        (state.record, state.foreign) = (written, None);
+        (state.record, state.foreign, state.lists_identifiers) = (written, None, lists_identifiers);
         Ok(())
     }
 
     /// Removes QoS 2 messages that got no PUBREL. The next session reuses their packet identifiers,
     /// and its messages would count as duplicates.
     async fn purge_unreleased(&self, api: &Api) {
-        if std::mem::take(&mut self.lock().unreleased) > 0 {
+        if std::mem::take(&mut self.lock().may_have_unreleased) {
             // A failure must not keep the client out.
             let _ = api.purge(UNRELEASED.0, &self.unreleased_subject("*"), 0).await;
         }
     }
 
     /// A number for the connection that has the session, above those of its earlier ones. `None` if no
-    /// write of one can come late (`repeats.rs`): it ends with its connection, or has only this server.
+    /// write of one can come late (`received.rs`): it ends with its connection, or has only this server.
     pub(super) fn connection_number(&self, sessions: &Sessions) -> Option<u64> {
         let state = self.lock();
-        (state.expiry_s > 0 && !sessions.is_standalone).then_some(state.record)
+        (state.expiry_s > 0 && !sessions.is_standalone).then_some(state.connection)
     }
 
     /// The subject under which the client's message with this identifier awaits its PUBREL.
@@ -269,7 +274,7 @@ impl Session {
         self.purge_unreleased(api).await;
         let (subs, consumers, releases, record) = {
             let state = &mut *self.lock();
-            (state.outbox, state.repeats) = (Outbox::default(), Repeats::default());
+            (state.outbox, state.received) = Default::default();
             let (subs, consumers) =
                 (std::mem::take(&mut state.subs), std::mem::take(&mut state.consumers));
             (subs, consumers, state.releases.take(), std::mem::take(&mut state.record))
@@ -310,6 +315,16 @@ impl Session {
 impl State {
     pub(super) fn is_held_by(&self, client: &Arc<Receiver>) -> bool {
         std::ptr::eq(self.holder.as_ptr(), Arc::as_ptr(client))
+    }
+
+    /// Whether a client continues the session at this time, unless it asks for a new one.
+    pub(super) fn is_present(&self, now_ms: u64) -> bool {
+        self.record > 0 && self.expiry_s > 0 && self.ends_ms().is_none_or(|at| at > now_ms)
+    }
+
+    /// Whether its record has to list packet identifiers.
+    pub(super) fn has_open_identifiers(&self) -> bool {
+        self.expiry_s > 0 && self.outbox.open_identifiers().next().is_some()
     }
 
     /// About the bytes of its subscriptions and consumers.

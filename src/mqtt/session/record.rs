@@ -1,15 +1,15 @@
 //! The stored form of a session.
 //!
-//! Upstream's servers read all but the fields `v5` and `repeats`, and drop those when they take a session over.
+//! Upstream's servers read all but the fields `v5`, `received` and `open`, and drop those when they take a session over.
 //! Clients can write records, so reading one leaves out whatever no server would have written.
 
-use super::repeats::{REPEATS_MAX, Repeat, Repeats};
+use super::received::Received;
 use super::subs::{Filter, Terms};
 use super::{NEVER, State};
 use crate::base::json::{self, Decoder, Raw, is_zero};
 use crate::base::limits::{MQTT_CONSUMERS_MAX, MQTT_SHARED_MAX};
 use crate::base::long_step;
-use crate::base::sorted::SortedMap;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::model::ConsumerConfig;
 use crate::mqtt::consumers::{self, Durable, Recorded};
 use crate::mqtt::will::StoredWill;
@@ -47,8 +47,11 @@ pub(crate) struct Record {
     pubrel: Option<Box<ConsumerConfig>>,
     #[serde(skip_serializing_if = "is_zero")]
     v5: Option<V5>,
-    #[serde(skip_serializing_if = "is_zero", deserialize_with = "first::<_, _, REPEATS_MAX>")]
-    repeats: Vec<Repeat>,
+    #[serde(skip_serializing_if = "is_zero")]
+    received: Received,
+    /// Identifiers of messages with QoS 2 for which the client may await a PUBREL that no stream has.
+    #[serde(skip_serializing_if = "is_zero", deserialize_with = "identifiers")]
+    open: Vec<u16>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -67,7 +70,7 @@ struct V5 {
     #[serde(skip_serializing_if = "is_zero", deserialize_with = "first::<_, _, MQTT_SHARED_MAX>")]
     shared: Vec<Shared>,
     /// What the client left unacked, in order.
-    #[serde(skip_serializing_if = "is_zero", deserialize_with = "first::<_, _, SENT_MAX>")]
+    #[serde(skip_serializing_if = "is_zero", deserialize_with = "identifiers")]
     sent: Vec<Sent>,
 }
 
@@ -146,6 +149,13 @@ fn read_consumers<'de, D: Deserializer<'de>>(from: D) -> Result<Consumers, D::Er
     Ok(all)
 }
 
+/// Decodes a list that has an element for each packet identifier at most.
+pub(super) fn identifiers<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    first::<_, _, SENT_MAX>(from)
+}
+
 /// Decodes the first `MAX` elements of a list.
 fn first<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
     from: D,
@@ -193,7 +203,8 @@ impl Record {
                 .collect();
         }
         let is_needed =
-            state.is_v5 || !v5.options.is_empty() || !v5.shared.is_empty() || !v5.sent.is_empty();
+            state.is_v5 || v5 != V5 { expiry: v5.expiry, left: v5.left, ..V5::default() };
+        let open = state.outbox.open_identifiers().take_while(|_| state.expiry_s > 0);
         let consumers = state.consumers.iter();
         Self {
             origin: origin.to_owned(),
@@ -203,7 +214,8 @@ impl Record {
             cons: consumers.map(|(sid, config)| (sid.clone(), config.clone())).collect(),
             pubrel: state.releases.as_ref().map(|config| Box::new(config.full())),
             v5: is_needed.then_some(v5),
-            repeats: state.repeats.0.clone(),
+            received: state.received.clone(),
+            open: SortedSet::from_iter(open).into_iter().collect(),
         }
     }
 
@@ -223,10 +235,7 @@ impl Record {
         let plain = V5 { expiry: if self.clean { 0 } else { NEVER }, ..V5::default() };
         let V5 { expiry, left, will, options, shared, sent } = self.v5.unwrap_or(plain);
         let will = will.map(Box::new);
-        // The record does not say how many unreleased messages there are.
-        let unreleased = u16::MAX.into();
-        let mut state =
-            State { is_v5, expiry_s: expiry, left_ms: left, will, unreleased, ..State::default() };
+        let mut state = State { is_v5, expiry_s: expiry, left_ms: left, will, ..State::default() };
         let own = self.subs.into_iter().filter_map(|(subject, qos)| {
             let terms = Terms { qos, ..options.get(&subject).copied().unwrap_or_default() };
             checked(subject, None, terms)
@@ -236,7 +245,10 @@ impl Record {
                 state.subs.insert(&filter, terms);
             }
         }
-        (state.consumers, state.repeats) = (self.cons.into(), Repeats(self.repeats));
+        (state.consumers, state.received) = (self.cons.into(), self.received);
+        // Only the stream knows.
+        state.may_have_unreleased = true;
+        state.lists_identifiers = !self.open.is_empty();
         state.releases = self.pubrel.map(|like| Box::new(consumers::of_releases(hash, &like)));
         if !sent.is_empty() {
             let names: HashSet<Arc<str>> =
@@ -248,6 +260,7 @@ impl Record {
                 }
             }
         }
+        self.open.into_iter().for_each(|id| state.outbox.restore_open(id));
         state
     }
 }

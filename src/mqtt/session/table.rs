@@ -29,7 +29,7 @@ use crate::mqtt::names::{MESSAGES, RETAINED, SESSIONS, published_qos, was_retain
 use crate::mqtt::retained::{Index, Retained};
 use crate::mqtt::streams::{self, Wanted};
 use crate::mqtt::user_streams::{Place, UserStreams};
-use crate::mqtt::{Pace, wall_ms};
+use crate::mqtt::{Pace, replicas, wall_ms};
 use crate::wire::mqtt::Reason;
 use crate::wire::mqtt::topic::{self, RESERVED};
 use crate::wire::subject;
@@ -147,7 +147,6 @@ impl Sessions {
         } else {
             Place::Cluster
         };
-        let replicas = streams::replicas(ctx.hub.env.net(), &options).await;
         let name = &account.name;
         let of_domain = domain.map(|domain| format!(" in domain {domain:?}")).unwrap_or_default();
         let server = short_hash(&ctx.info.load().server_name);
@@ -178,8 +177,10 @@ impl Sessions {
                 table: Mutex::new(Rank::Leaf, Table::default()),
             }
         });
+        let replicas = replicas::of_new_streams(&new.api, &options, place).await;
         new.api.info(format_args!(
-            "Creating MQTT streams/consumers with replicas {replicas} for account {name:?}{of_domain}"
+            "Creating MQTT streams/consumers with replicas {} for account {name:?}{of_domain}",
+            replicas.end()
         ));
         let keeper: Weak<dyn Keeper> = Arc::<Self>::downgrade(&new) as _;
         account.set_keeper(keeper);
@@ -190,6 +191,10 @@ impl Sessions {
         opened.inspect_err(|_| new.stop())?;
         if !is_standalone {
             new.api.hand_overs.expect();
+        }
+        if place == Place::Cluster && !insists {
+            let own = new.clone();
+            new.spawn(async move { replicas::follow_cluster(&own.api).await });
         }
         let sweeper = new.clone();
         new.spawn(async move { sweeper.retained.sweep_markers(&sweeper.api).await });
@@ -436,13 +441,21 @@ impl Sessions {
         if stored.stream != SESSIONS.0 || stored.domain != self.domain.trim_end_matches('.') {
             return;
         }
-        if subject::token_at(arrival.to, 6).starts_with(OURS.as_bytes()) {
+        let is_ours = subject::token_at(arrival.to, 6).starts_with(OURS.as_bytes());
+        if is_ours {
             self.watch.note_write(&String::from_utf8_lossy(server));
         }
         let Some(session) = self.by_hash(&String::from_utf8_lossy(hash)) else { return };
         if let Some(announced) = self.table.lock().claims.get_mut(&*session.id) {
             *announced = stored.seq.max(*announced);
             return;
+        }
+        {
+            // Upstream's server drops the stored will, so the connection has to publish its own.
+            let mut state = session.lock();
+            if !is_ours && stored.seq >= state.record {
+                state.will = None;
+            }
         }
         self.yield_to(&session, stored.seq);
     }

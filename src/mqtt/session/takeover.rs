@@ -64,7 +64,7 @@ impl Sessions {
             let (hash, seq) = std::str::from_utf8(request.payload).ok()?.split_once(' ')?;
             let (session, seq) = (self.by_hash(hash)?, parse_u64(seq.as_bytes())?);
             // A request that comes late must not end a later connection.
-            let is_meant = session.lock().record == seq;
+            let is_meant = session.lock().connection <= seq;
             let client = session.last_connection().filter(|_| is_meant)?;
             self.close_for_remote(&session, &client);
             Some(client)

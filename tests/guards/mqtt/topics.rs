@@ -1,7 +1,7 @@
 //! Topics, filters and client ids on their way to subjects, and back.
 
 use super::{Broker, USERS};
-use nats_testkit::mqtt::{CLEAN, DUP, Mqtt, QOS0, QOS1, QOS2, hello};
+use nats_testkit::mqtt::{CLEAN, Mqtt, QOS0, QOS1, hello};
 use serde_json::json;
 
 #[test]
@@ -64,7 +64,6 @@ fn the_subject_of_an_unreleased_message_is_checked() {
     let sid = nats.subscribe("a.>");
     let headers = "NATS/1.0\r\nNmqtt-Pub:2\r\nNmqtt-Subject:a.b 1 0\n\nMSG c\r\n\r\n";
     nats.request("$MQTT.qos2.in.device.1", headers, "forged");
-    device.publish(QOS2 | DUP, "a/b", "repeated");
     device.send(b"\x62\x02\0\x01");
     device.expect(0x70);
     assert!(nats.drain(sid).is_empty());

@@ -13,16 +13,23 @@ struct Socket(BufReader<TcpStream>);
 
 impl Socket {
     fn open(port: u16) -> Self {
+        Self::offering(port, "mqtt")
+    }
+
+    /// Offers this subprotocol and an unknown one, and checks the choice.
+    fn offering(port: u16, protocol: &str) -> Self {
         let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let request = "GET /mqtt HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\n\
-            Connection: Upgrade\r\nSec-WebSocket-Protocol: other, mqtt\r\n\
-            Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+        let request = format!(
+            "GET /mqtt HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\n\
+            Connection: Upgrade\r\nSec-WebSocket-Protocol: other, {protocol}\r\n\
+            Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+        );
         socket.write_all(request.as_bytes()).unwrap();
         let mut socket = BufReader::new(socket);
         let lines = socket.by_ref().lines().map(Result::unwrap);
         let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-        assert!(head.iter().any(|line| line == "Sec-WebSocket-Protocol: mqtt"), "{head:?}");
+        assert!(head.contains(&format!("Sec-WebSocket-Protocol: {protocol}")), "{head:?}");
         Self(socket)
     }
 
@@ -72,4 +79,12 @@ fn packets_travel_in_binary_frames_of_any_size() {
     let all = socket.rest().concat();
     let disconnect = all.strip_prefix(&over_tcp[0][..]).unwrap();
     assert_eq!([disconnect[0], disconnect[2]], [0xe0, 0x82]);
+}
+
+#[test]
+fn the_subprotocol_of_mqtt_3_1_is_answered_with_itself() {
+    let port = free_port();
+    let _broker =
+        Broker::with("", &format!("websocket {{ listen: 127.0.0.1:{port}, no_tls: true }}"));
+    Socket::offering(port, "mqttv3.1");
 }

@@ -17,6 +17,8 @@ pub(super) struct Followed {
     lost: u64,
     /// The stream sequence up to which it had all acks at the last recall.
     ack_floor: u64,
+    /// The deliveries up to this one, and up to this stream sequence, do not count.
+    void: (u64, u64),
 }
 
 impl Outbox {
@@ -37,13 +39,29 @@ impl Outbox {
         }
     }
 
-    /// Whether a delivery is a late one of a message that the client has acked.
+    /// Whether a delivery is void, or a late one of a message that the client has acked.
     #[inline]
     pub(crate) fn is_outdated(&self, consumer: &Arc<str>, consumer_seq: u64, seq: u64) -> bool {
         self.followed.get(&**consumer).is_some_and(|followed| {
-            consumer_seq <= followed.highest
-                && (seq <= followed.ack_floor || self.has_completed(&(consumer.clone(), seq)))
+            consumer_seq <= followed.void.0 && seq <= followed.void.1
+                || consumer_seq <= followed.highest
+                    && (seq <= followed.ack_floor || self.has_completed(&(consumer.clone(), seq)))
         })
+    }
+
+    /// Voids a consumer's deliveries so far, once for each connection, among which may be late ones that the client has completed on
+    /// another server. A recall then brings those that are pending.
+    pub(crate) fn void(&mut self, consumer: &str, consumer_seq: u64, stream_seq: u64) {
+        if self.followed.get(consumer).is_some_and(|followed| followed.void.0 > 0) {
+            return;
+        }
+        self.update(consumer, |followed| followed.void = (consumer_seq, stream_seq));
+        let Some(tables) = &mut self.tables else { return };
+        let is_void =
+            |it: &Entry| it.key().is_some_and(|key| *key.0 == *consumer && key.1 <= stream_seq);
+        for number in tables.numbers(is_void) {
+            tables.unload(number);
+        }
     }
 
     /// Removes such deliveries that came before their consumers' answers to a recall.

@@ -354,16 +354,21 @@ impl Outbox {
     }
 
     /// Forgets the messages of a subscription that has ended. With `completes`, those that were
-    /// sent keep their place in the window until the client acks them.
+    /// sent keep their place in the window until the client acks them. Those with QoS 2 always keep their
+    /// identifiers.
     pub(crate) fn end(&mut self, is_its: impl Fn(&Source) -> bool, completes: bool) {
         let Some(tables) = &mut self.tables else { return };
         for number in tables.numbers(|entry| is_its(&entry.source)) {
             match tables.entries.get_mut(&number) {
-                Some(entry) if completes && matches!(entry.body, Body::Sent) => {
+                Some(entry)
+                    if completes && matches!(entry.body, Body::Sent)
+                        || entry.qos == 2 && entry.identifier > 0 =>
+                {
                     let source = std::mem::replace(&mut entry.source, Source::Nowhere);
                     if let Source::Consumer { key, .. } = source {
                         tables.by_key.remove(&key);
                     }
+                    tables.unload(number);
                 }
                 _ => drop(tables.remove(number)),
             }

@@ -17,7 +17,9 @@ impl Outbox {
         (self.is_paused, self.is_returning, self.expected, self.followed) = Default::default();
         let Some(tables) = &mut self.tables else { return };
         (tables.gap, tables.charge) = (None, None);
-        let is_fleeting = |entry: &Entry| entry.qos == 0 || matches!(entry.source, Source::Nowhere);
+        let is_fleeting = |entry: &Entry| {
+            entry.qos == 0 || matches!(entry.source, Source::Nowhere) && !entry.needs_release()
+        };
         for number in tables.numbers(is_fleeting) {
             tables.remove(number);
         }
@@ -153,10 +155,12 @@ impl Outbox {
         (self.is_paused, self.is_returning, self.expected) = (false, false, 0);
         let Some(tables) = &mut self.tables else { return };
         tables.sort_releases();
-        tables.send_releases(u64::MAX, sink);
         for number in tables.numbers(|entry| matches!(entry.body, Body::Absent)) {
-            tables.remove(number);
+            if let Some(identifier) = tables.give_up(number) {
+                tables.release(identifier);
+            }
         }
+        tables.send_releases(u64::MAX, sink);
         tables.sort_from(0);
         // A gap that has opened during the recall holds back all of them.
         tables.gap = tables.gap.map(|_| 0);

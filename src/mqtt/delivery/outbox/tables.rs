@@ -82,6 +82,16 @@ impl Tables {
         }
     }
 
+    /// Frees the message of an entry that this connection has not sent, as if it had not come.
+    pub(super) fn unload(&mut self, number: u64) {
+        let unsent = self.entries.get_mut(&number).filter(|it| !matches!(it.body, Body::Sent));
+        if let Some(entry) = unsent
+            && let Body::Held(_) = std::mem::replace(&mut entry.body, Body::Absent)
+        {
+            self.bytes -= entry.size;
+        }
+    }
+
     pub(super) fn remove(&mut self, number: u64) -> Option<Entry> {
         let entry = self.entries.remove(&number)?;
         match entry.body {
@@ -165,9 +175,19 @@ impl Tables {
                 self.ask(sink);
                 return false;
             }
-            _ => drop(self.remove(number)),
+            _ => {
+                if let Some(identifier) = self.give_up(number) {
+                    self.release(identifier).is_sent = true;
+                    sink.release(identifier);
+                }
+            }
         }
         true
+    }
+
+    /// Removes an entry whose message is gone. Returns its identifier if a PUBREL has to free that.
+    pub(super) fn give_up(&mut self, number: u64) -> Option<u16> {
+        self.remove(number).filter(Entry::needs_release).map(|entry| entry.identifier)
     }
 
     /// Asks for the dropped messages at the front of the queue.

@@ -264,12 +264,13 @@ fn a_late_delivery_is_not_sent_behind_another_late_one() {
 }
 
 #[test]
-#[should_panic(expected = "it is sent twice")]
-fn known_issue_a_late_delivery_above_the_ack_floor_is_sent() {
+fn late_deliveries_above_the_ack_floor_are_not_sent() {
     let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
-    // Another server has completed 2, but not 1.
+    // Another server has completed 2 and 3, but not 1. One comes before the consumer's answer.
     outbox.pause_for_recall();
+    arrive_exactly_once(&mut outbox, &mut sink, 3, 3);
     outbox.recalled("c", 4, 0);
+    outbox.void("c", 4, 3);
     outbox.restart(&mut sink);
     arrive_exactly_once(&mut outbox, &mut sink, 2, 2);
     outbox.pump(&mut sink);
