@@ -210,17 +210,21 @@ fn the_consumer_of_an_operator_skips_nothing_of_a_recreated_origin() {
 
 #[test]
 fn a_mirror_takes_nothing_of_a_recreated_origin() {
-    for restarts in [false, true] {
+    for (restarts, purges) in [(false, false), (true, false), (true, true)] {
         with_cluster(async move |cluster| {
             cluster.create(3).await;
             cluster.create_copy(json!({"name": "M", "mirror": {"name": "S"}}), 0).await;
             cluster.publish_letters("ab").await;
             assert_eq!(cluster.letters_of("M").await, "ab");
             cluster.request("$JS.API.STREAM.DELETE.S", "").await;
+            cluster.create(3).await;
+            if purges {
+                cluster.publish_letters("stu").await;
+                cluster.request("$JS.API.STREAM.PURGE.S", "").await;
+            }
             for at in (0..3).filter(|_| restarts) {
                 cluster.restart(at).await;
             }
-            cluster.create(3).await;
             cluster.publish_letters("wxyz").await;
             cluster.world.sleep(6 * SETTLE).await;
             assert_eq!(cluster.letters_of("M").await, "ab");
@@ -265,4 +269,27 @@ fn a_copy_through_another_api_goes_on_within_four_seconds_of_a_failover() {
         let account = cluster.servers[0].1.jetstream().unwrap().account("$G").unwrap();
         assert_eq!(account.stream("M").unwrap().state().last_seq, 2);
     });
+}
+
+#[test]
+fn a_mirror_has_an_error_only_if_the_backup_of_its_origin_is_older() {
+    for (later, error) in [("", None), ("x", Some("has lost messages"))] {
+        with_cluster(async move |cluster| {
+            cluster.create(3).await;
+            cluster.create_copy(json!({"name": "M", "mirror": {"name": "S"}}), 0).await;
+            cluster.publish_letters("ab").await;
+            assert_eq!(cluster.letters_of("M").await, "ab");
+            cluster.request("$JS.API.STREAM.PURGE.S", "").await;
+            let backup = cluster.back_up().await;
+            cluster.publish_letters(later).await;
+            let upload = cluster.replace_by(&backup).await;
+            cluster.send(&format!("PUB {upload} r 0\r\n\r\n")).await;
+            cluster.publish_letters("cd").await;
+            assert!(cluster.letters_of("M").await.ends_with('d'));
+            let info = cluster.ask("$JS.API.STREAM.INFO.M", json!({})).await;
+            let told = info["mirror"]["error"]["description"].as_str();
+            assert_eq!(told.is_some(), error.is_some(), "{info}");
+            assert!(told.zip(error).is_none_or(|(told, error)| told.contains(error)), "{info}");
+        });
+    }
 }

@@ -12,7 +12,7 @@ use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::sourcing::position::{
-    BEGAN, RESTORED_SEQUENCE, STREAM_IDENTITY, identity,
+    BEGAN, MIRRORED_IDENTITY, RESTORED_SEQUENCE, STREAM_IDENTITY, identity,
 };
 use crate::model::api::CreateConsumerRequest;
 use crate::model::{AckPolicy, ConsumerConfig, RetentionPolicy, StreamConfig, Time};
@@ -197,12 +197,13 @@ fn check_identity(
 ) -> Result<(), ApiError> {
     if config.direct || config.sourcing {
         if expects_other_stream(call, identity) {
-            if name_backup(call, stream) {
+            if name_backup(call, STREAM_IDENTITY, stream) {
                 call.answer_with(STREAM_IDENTITY, identity);
             }
             return Err(errors::consumer_stream_identity_mismatch(identity));
         }
         call.answer_with(STREAM_IDENTITY, identity);
+        name_backup(call, MIRRORED_IDENTITY, stream);
     }
     Ok(())
 }
@@ -213,9 +214,9 @@ fn expects_other_stream(call: &Call<'_>, identity: &str) -> bool {
     expected.is_some_and(|it| !it.is_empty() && it != identity.as_bytes())
 }
 
-/// Tells a source where the backup ends, if its origin was restored from one of the stream that it has read.
-fn name_backup(call: &Call<'_>, stream: &StreamConfig) -> bool {
-    let read = headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes());
+/// Tells a copy where the backup ends, if its origin was restored from one of the stream that `header` names.
+fn name_backup(call: &Call<'_>, header: &str, stream: &StreamConfig) -> bool {
+    let read = headers::value(&call.request.headers, header.as_bytes());
     let seq = read.and_then(|read| metadata::restored_seq(&stream.metadata, read));
     seq.inspect(|seq| call.answer_with(RESTORED_SEQUENCE, &seq.to_string())).is_some()
 }
@@ -337,7 +338,7 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
         // The identity lets the client notice a recreated stream.
         if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {
             call.answer_with(STREAM_IDENTITY, &stream.identity());
-            name_backup(call, &stream.config());
+            name_backup(call, STREAM_IDENTITY, &stream.config());
         }
         Ok(json::compact(&Reset { info: consumer.info_with_server(), reset_seq }))
     })

@@ -12,6 +12,8 @@ use std::str::FromStr;
 
 /// The header with a stream's identity, which changes when it is created anew or restored.
 pub const STREAM_IDENTITY: &str = "Nats-Stream-Identity";
+/// The header with the identity of the stream that a mirror has copied. Unlike a source, it requires none.
+pub const MIRRORED_IDENTITY: &str = "Nats-Mirrored-Identity";
 /// The header beside the identity of a restored stream, with the last sequence up to which it has the
 /// messages of the stream that the request names.
 pub const RESTORED_SEQUENCE: &str = "Nats-Restored-Sequence";
@@ -58,7 +60,7 @@ impl Stream {
         identity(self.creation())
     }
 
-    fn creation(&self) -> Time {
+    pub(super) fn creation(&self) -> Time {
         self.replica().map_or(self.created, |replica| replica.assignment().created)
     }
 

@@ -7,7 +7,8 @@ use crate::broker::{Arrival, Posts};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::sourcing::origin_version;
 use crate::jetstream::stream::sourcing::position::{
-    BEGAN, HASH_BEFORE, LastStored, RESTORED_SEQUENCE, STREAM_IDENTITY, TIME_BEFORE, number,
+    BEGAN, HASH_BEFORE, LastStored, MIRRORED_IDENTITY, RESTORED_SEQUENCE, STREAM_IDENTITY,
+    TIME_BEFORE, number,
 };
 use crate::jetstream::stream::sourcing::request::{Answer, Features, Requester, SILENCE, Start};
 use crate::model::{AckPolicy, ConsumerConfig};
@@ -75,6 +76,10 @@ impl Origin {
             }
             Features::Sourcing if self.is_mirror => {
                 headers::append(&mut headers, STREAM_IDENTITY.as_bytes(), b"");
+                if !state.identity.is_empty() {
+                    let identity = state.identity.as_bytes();
+                    headers::append(&mut headers, MIRRORED_IDENTITY.as_bytes(), identity);
+                }
             }
             _ => {}
         }
@@ -189,15 +194,19 @@ impl Origin {
     /// Whether a mirror has messages that its origin has never had. It would skip as many of the origin's.
     fn is_of_another_stream(&self, state: &State, answer: &Arrival<'_>) -> bool {
         let Some(began_ns) = number::<i64>(answer.headers, BEGAN) else { return false };
-        let own = self.stream.upgrade().and_then(|it| it.time_of(state.progress.stream_seq));
+        let Some(stream) = self.stream.upgrade() else { return false };
+        let own = stream.time_of(state.progress.stream_seq);
         let theirs = number::<i64>(answer.headers, TIME_BEFORE);
         if state.progress.stream_seq == 0 || own.is_some() && own == theirs {
             return false;
         }
         match identity_in(answer).filter(|_| !state.identity.is_empty()) {
             Some(identity) => identity != state.identity,
-            // A mirror's store does not keep the identity.
-            None => theirs.is_some() && own.is_some_and(|own| own < began_ns),
+            // A mirror's store does not keep the identity. Clocks differ, so one comparison of times is too little.
+            None => {
+                own.is_some_and(|own| own < began_ns)
+                    && (theirs.is_some() || stream.creation().unix_ns() < began_ns)
+            }
         }
     }
 
@@ -205,9 +214,11 @@ impl Origin {
     fn compare_last_message(&self, state: &mut State, answer: &Arrival<'_>, is_successor: bool) {
         let own = || self.stream.upgrade()?.time_of(state.progress.stream_seq);
         let times = number::<i64>(answer.headers, TIME_BEFORE).and_then(|it| Some((it, own()?)));
-        match times.map(|(theirs, own)| theirs == own) {
+        let backup_has_it = number::<u64>(answer.headers, RESTORED_SEQUENCE)
+            .map(|last| last >= state.progress.stream_seq);
+        match backup_has_it.or(times.map(|(theirs, own)| theirs == own)) {
             Some(true) => {}
-            _ if is_successor && state.progress.stream_seq > 0 => {
+            _ if is_successor && backup_has_it.is_none() && state.progress.stream_seq > 0 => {
                 self.report_recreated();
                 state.divergence = Some(Divergence::Recreated);
             }
