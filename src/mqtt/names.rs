@@ -97,6 +97,16 @@ pub(super) fn mark_will(block: &mut Vec<u8>, hash: &str, seq: u64) {
 }
 
 const ORIGIN: &[u8] = b"Nmqtt-Origin";
+const SENT: &[u8] = b"Nmqtt-Sent";
+
+/// Marks a message that was published with QoS 0, and takes the way of those with QoS 1.
+pub(super) fn mark_sent_with_qos_0(block: &mut Vec<u8>) {
+    headers::append(block, SENT, b"0");
+}
+
+pub(super) fn was_sent_with_qos_0(block: &[u8]) -> bool {
+    !has_only_qos(block) && headers::value(block, SENT).is_some()
+}
 
 /// Notes that a message was published with the retain flag.
 pub(super) fn mark_retained(block: &mut Vec<u8>) {

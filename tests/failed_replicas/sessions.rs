@@ -1,6 +1,6 @@
 //! MQTT's sessions keep their promises when servers die or freeze.
 
-use super::{Cluster, MILLI, SETTLE, start_with, with_cluster};
+use super::{Cluster, MILLI, SETTLE, leader, start_with, with_cluster};
 use nats_server::base::net::Stream;
 use nats_server::base::sim::Death;
 use nats_testkit::mqtt::packets::*;
@@ -189,5 +189,54 @@ fn a_device_of_3_1_1_waits_for_room_in_its_stream() {
         let began = cluster.world.now();
         assert_eq!(device.ask(&online()).await, b"");
         assert!(cluster.world.now() > began + 10_000 * MILLI, "it is not closed at once");
+    });
+}
+
+#[test]
+fn a_full_stream_holds_up_only_the_messages_that_it_lacks_and_is_counted() {
+    with_cluster(async |cluster| {
+        let config = json!({"name": "state", "max_msgs": 2, "discard": "new"});
+        cluster.ask("$JS.API.STREAM.CREATE.state", config).await;
+        let device = cluster.plug(0, false).await;
+        let four = [1, 2, 3, 4].map(|n| Message::new("state", "on", 1).numbered(n).encode(false));
+        assert_eq!(device.ask(&four.concat()).await, [ack(PUBACK, 1), ack(PUBACK, 2)].concat());
+        assert_eq!(device.ask(b"").await, b"");
+        let metrics = cluster.exchange(0, 8222, "GET /metrics HTTP/1.0\r\n\r\n").await;
+        assert!(metrics.contains("\nnats_mqtt_refused_messages_total 1\n"));
+    });
+}
+
+#[test]
+fn the_first_device_of_a_server_waits_for_an_election() {
+    with_cluster(async |cluster| {
+        drop(cluster.plug(0, false).await);
+        let at = leader(&cluster.ask("$JS.API.STREAM.INFO.$MQTT_msgs", json!({})).await);
+        let other = (at + 1) % 3;
+        cluster.servers[other].0.die(Death::Kill);
+        cluster.servers[other] = super::start(cluster.servers[other].0.host().start()).await;
+        cluster.world.sleep(2000 * MILLI).await;
+        cluster.servers[at].0.set_paused(true);
+        cluster.plug(other, false).await;
+    });
+}
+
+#[test]
+fn a_message_with_qos_0_stays_behind_the_will_of_the_last_connection() {
+    with_cluster(async |cluster| {
+        let (hello, first) = (
+            Connect { id: "hub".into(), ..Connect::default() }.encode(),
+            cluster.peer(2, 1883).await,
+        );
+        first.ask(&hello).await;
+        first.ask(&packet(0x82, &[vec![0, 1], text("state"), vec![1]].concat())).await;
+        // The will waits in the subscriber's consumer, as it does for a moment on a busy server.
+        drop(first);
+        let _old = cluster.plug(0, true).await;
+        let online = Message::new("state", "online", 0).encode(false);
+        let new = cluster.plug(1, true).await;
+        new.send(&online).await;
+        assert_eq!(new.bytes().await, b"");
+        let seen = cluster.peer(2, 1883).await.ask(&hello).await;
+        assert!(seen.ends_with(&[b"offline", &online[..]].concat()), "{}", seen.escape_ascii());
     });
 }

@@ -22,6 +22,8 @@ pub(in crate::mqtt) struct Stored {
 #[derive(Debug)]
 pub(in crate::mqtt) enum Then {
     Nothing,
+    /// The same, also after a failure: the message has QoS 0.
+    Disregard,
     /// Send this PUBACK to the client.
     Answer(Ack),
     /// The message is an unreleased one with this identifier. Send its PUBREC.
@@ -129,7 +131,7 @@ impl Api {
         }
         let mut reason = Reason::SUCCESS;
         match (&failure, &then) {
-            (None, _) => {}
+            (None, _) | (_, Then::Disregard) => {}
             (Some(e), Then::Retained { storing, qos, identifier }) => {
                 client.log_error(
                     &self.account,
@@ -158,7 +160,7 @@ impl Api {
         match then {
             Then::Answer(_) | Then::Receive(_) if !is_open => {}
             _ if failure.is_some() && !reason.is_error() => {}
-            Then::Nothing | Then::Retained { .. } => {}
+            Then::Nothing | Then::Disregard | Then::Retained { .. } => {}
             Then::Answer(ack) => settled.answers.push(ack.because(reason)),
             Then::Receive(identifier) => {
                 if kept == Kept::Before {

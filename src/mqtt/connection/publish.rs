@@ -201,7 +201,9 @@ impl Connection {
     ) -> Result<(), Ended> {
         let Message { subject, qos, payload, .. } = *message;
         let (Outlet { batch, messages, now, last, is_live }, max) = (outlet, self.max_payload());
-        let headers = message.headers();
+        let behind_will = self.headers_behind_will(message, max);
+        let is_stored = qos > 0 || behind_will.is_some();
+        let headers = behind_will.unwrap_or_else(|| message.headers());
         let live = message.live_headers(&headers, max);
         self.check_payload(message.size(), live.len())?;
         let request = if message.extras.is_empty() || cause == Cause::Will {
@@ -283,13 +285,28 @@ impl Connection {
                 publication = write(messages, subject, reply.as_bytes(), (&live, payload));
             }
         }
-        if qos > 0 {
+        if is_stored {
             self.store(&mapped, headers, cause);
         }
         if *is_live {
             batch.deliver(&self.inner.who.publisher(*now), &publication, result);
         }
         Ok(())
+    }
+
+    /// The headers of a message with QoS 0 to the topic of a will with a higher one. Such wills reach subscribers
+    /// through their consumers, so this message does too, or it could pass the will of the last connection.
+    #[inline]
+    fn headers_behind_will(
+        &self,
+        message: &Message<'_>,
+        max_payload: Option<usize>,
+    ) -> Option<Cow<'static, [u8]>> {
+        let will = self.will.as_ref().filter(|will| message.qos == 0 && will.qos > 0)?;
+        topic::to_subject(&will.topic).ok().filter(|subject| **subject == *message.subject)?;
+        let mut block = Message { qos: 1, ..*message }.headers();
+        names::mark_sent_with_qos_0(block.to_mut());
+        max_payload.is_none_or(|max| block.len() + message.payload.len() <= max).then_some(block)
     }
 
     /// Stores a message for the accounts that import it. Returns new headers for the `live` one if there are any.
@@ -329,6 +346,7 @@ impl Connection {
             names::mark_origin(headers.to_mut(), &link.session.hash);
         }
         let then = match cause {
+            Cause::Packet(_) if message.qos == 0 => Then::Disregard,
             Cause::Packet(identifier) => Then::Answer(Ack::new(kind::PUBACK, identifier)),
             Cause::Release(seq) => {
                 names::mark_once(headers.to_mut(), &link.sessions.domain, seq);

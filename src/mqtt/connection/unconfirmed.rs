@@ -190,7 +190,7 @@ impl Connection {
         };
         let (api, streams, client) = (&sessions.api, &sessions.user_streams, self.client.clone());
         let clock = api.hub.env.clock();
-        let (mut since, mut pause) = (clock.now(), PAUSES.0);
+        let (mut since, mut pause, mut lack_of_room) = (clock.now(), PAUSES.0, None);
         while let Some(all) = &mut self.unconfirmed
             && let Some(first) = all.sent.front()
         {
@@ -202,6 +202,10 @@ impl Connection {
             let is_late = clock.now().since(since) >= api.failover_max();
             match streams.answer(number) {
                 None if is_late => {
+                    if let Some(problem) = &lack_of_room {
+                        self.log_refusal(&sessions, problem);
+                        return Err(CloseReason::ProtocolViolation.into());
+                    }
                     let subject = String::from_utf8_lossy(&first.subject);
                     return Err(timed_out(api.failover_max(), kind::PUBLISH, &subject).into());
                 }
@@ -232,9 +236,11 @@ impl Connection {
                         self.log_refusal(&sessions, &problem);
                         return Err(CloseReason::ProtocolViolation.into());
                     }
+                    lack_of_room = Some(problem);
                     // The answer to a later message may be as old as the wait for an earlier one.
                     let left = pause.saturating_sub(clock.now().since(first.at));
                     clock.timeout(left, client.woken(&is_over)).await;
+                    self.acknowledge_confirmed();
                     pause = (pause * 3 / 2).min(PAUSES.1);
                     self.repeat(Repeat::First);
                     self.answer_late_pings().await;
@@ -242,7 +248,7 @@ impl Connection {
                 Some(answer) => {
                     answer.err().iter().for_each(|problem| self.note_refusal(&sessions, problem));
                     self.unconfirmed.iter_mut().for_each(|all| drop(all.pop()));
-                    (since, pause) = (clock.now(), PAUSES.0);
+                    (since, pause, lack_of_room) = (clock.now(), PAUSES.0, None);
                 }
             }
         }
@@ -291,6 +297,18 @@ impl Connection {
             }
         }
         api.send(posts);
+    }
+
+    /// Sends the PUBACKs of the messages before the oldest one, which the client would otherwise send again.
+    fn acknowledge_confirmed(&self) {
+        if self.client.has_stored_all() && self.client.endpoint.closing().is_none() {
+            let mut sent = self.unconfirmed.iter().flat_map(|all| &all.sent);
+            let oldest = sent.find_map(|sent| match sent.cause {
+                Cause::Packet(identifier) => Some(identifier),
+                _ => None,
+            });
+            self.client.send_acks(&self.client.take_withheld_before(oldest));
+        }
     }
 
     fn oldest_unconfirmed(&self) -> Option<&Sent> {

@@ -3,7 +3,7 @@
 //! Each MQTT subscription is a NATS subscription whose messages become PUBLISH packets on the
 //! publisher's thread. With QoS 1 or 2, a second subscription receives the deliveries of a
 //! consumer. A message takes one of the two paths: the consumer if both publisher and subscriber
-//! use QoS 1 or 2, otherwise the direct one.
+//! use QoS 1 or 2, otherwise the direct one. What a client publishes to the topic of its will takes the will's path.
 //!
 //! ```text
 //! receiver.rs   the endpoint that a client's subscriptions deliver to
@@ -22,7 +22,7 @@ pub(super) mod writer;
 use super::extras::Extras;
 use super::names::{
     Delivered, MESSAGES, RELEASES, has_only_qos, is_from, is_of_another_domain, published_qos,
-    released, released_message, was_retained,
+    released, released_message, was_retained, was_sent_with_qos_0,
 };
 use super::session::Session;
 use super::session::subs::Terms;
@@ -254,7 +254,8 @@ impl Delivery<'_> {
             self.writer.ack(arrival.reply);
             return None;
         };
-        let qos = published.min(route.terms.qos);
+        let qos =
+            if was_sent_with_qos_0(arrival.headers) { 0 } else { published.min(route.terms.qos) };
         let message = self.outgoing(route, topic, arrival, qos, Extras::stored);
         if is_shared && delivered.times < OFFERS_MAX && !self.writer.fits(&message) {
             self.offer_to_next(arrival.reply, delivered.times);

@@ -274,6 +274,14 @@ impl Receiver {
         }
     }
 
+    /// The withheld PUBACKs before any other answer, and before the one with this identifier.
+    pub(crate) fn take_withheld_before(&self, identifier: Option<u16>) -> Vec<Ack> {
+        let Some(all) = &mut *self.withheld.lock() else { return Vec::new() };
+        let is_due = |ack: &&Ack| ack.kind == kind::PUBACK && Some(ack.identifier) != identifier;
+        let count = all.answers.iter().take_while(is_due).count();
+        all.answers.drain(..count).collect()
+    }
+
     /// The withheld answers. Later ones leave at once again.
     pub(crate) fn take_withheld(&self) -> Vec<Ack> {
         let Some(withheld) = self.withheld.lock().take() else { return Vec::new() };

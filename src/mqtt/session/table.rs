@@ -187,6 +187,10 @@ impl Sessions {
         let insists = mqtt.stream_replicas != 0;
         let own = Some(&jetstream.domain).filter(|_| jetstream.enabled && domain.is_none());
         let home = named.or(own).map(String::as_str);
+        // Streams that are there may be electing a leader. Without any, a silent JetStream fails sooner.
+        if !is_standalone && streams::are_in_own_jetstream(&ctx.hub, account) {
+            new.api.hand_overs.expect();
+        }
         let opened = new.start(&Wanted { replicas, insists, domain: &new.domain, home }).await;
         opened.inspect_err(|_| new.stop())?;
         if !is_standalone {
