@@ -261,7 +261,8 @@ fn one_replica_does_not_bring_a_message_back_to_two_that_have_restarted() {
                 let remove = async move { stream.lock().store.get_mut().remove(5).unwrap() };
                 assert!(within(&cluster.servers[at].0, remove).await);
             }
-            for at in 0..3 {
+            // The first server misses no entry, or a snapshot could remove the message without a repair.
+            for at in [1, 2, 0] {
                 cluster.shut_down(at).await;
             }
             for at in (1..=3).map(|after| (last_to_start + after) % 3) {
