@@ -165,7 +165,8 @@ fn create_here(call: &Call<'_>, request: CreateConsumerRequest, is_confirmed: bo
     {
         config.opt_start_seq = kept + 1;
     }
-    if let Some(began_ns) = is_named_source.then(|| stream.began_ns()).flatten() {
+    let is_mirror = headers::value(&call.request.headers, MIRRORED_IDENTITY.as_bytes()).is_some();
+    if let Some(began_ns) = is_mirror.then(|| stream.began_ns()).flatten() {
         call.answer_with(BEGAN, &began_ns.to_string());
     }
     let created = stream.create_consumer(config, action, pedantic);

@@ -12,7 +12,7 @@ use std::str::FromStr;
 
 /// The header with a stream's identity, which changes when it is created anew or restored.
 pub const STREAM_IDENTITY: &str = "Nats-Stream-Identity";
-/// The header with the identity of the stream that a mirror has copied. Unlike a source, it requires none.
+/// The header with the identity of the stream that a mirror has copied, or empty. Unlike a source, it requires none.
 pub const MIRRORED_IDENTITY: &str = "Nats-Mirrored-Identity";
 /// The header beside the identity of a restored stream, with the last sequence up to which it has the
 /// messages of the stream that the request names.
@@ -24,8 +24,8 @@ pub const TIME_BEFORE: &str = "Nats-Time-Before-Start";
 /// its messages with times of its own: the hash of that message's payload, and in a request that time.
 pub const HASH_BEFORE: &str = "Nats-Hash-Before-Start";
 
-/// The header with the creation time of a stream that has no message from before it, unlike a mirror or a
-/// restored stream.
+/// The header that tells a mirror the creation time of its origin, if that has no message from before it,
+/// unlike a mirror or a restored stream.
 pub const BEGAN: &str = "Nats-Stream-Began";
 
 /// The last message that a source has stored.

@@ -76,10 +76,8 @@ impl Origin {
             }
             Features::Sourcing if self.is_mirror => {
                 headers::append(&mut headers, STREAM_IDENTITY.as_bytes(), b"");
-                if !state.identity.is_empty() {
-                    let identity = state.identity.as_bytes();
-                    headers::append(&mut headers, MIRRORED_IDENTITY.as_bytes(), identity);
-                }
+                let identity = state.identity.as_bytes();
+                headers::append(&mut headers, MIRRORED_IDENTITY.as_bytes(), identity);
             }
             _ => {}
         }
