@@ -70,9 +70,9 @@ keys! {
         JsApiTimeout("js_api_timeout", "api_timeout"): Duration, default "`\"5s\"`", reloads No;
         /// the JetStream domain that holds the streams
         JsDomain("js_domain"): String, reloads No;
-        /// replicas of new streams and their consumers
+        /// replicas of new streams and their consumers. Without it, existing streams are scaled up as the cluster grows
         StreamReplicas("stream_replicas"):
-            Number, default "one per configured route, 1 to 3", reloads Yes;
+            Number, default "one for each server, up to 3", reloads Yes;
         /// ignored with a warning, as upstream
         ConsumerReplicas("consumer_replicas"): Number, reloads Yes;
         /// keep the state of new consumers in memory
