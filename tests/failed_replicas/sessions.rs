@@ -240,3 +240,22 @@ fn a_message_with_qos_0_stays_behind_the_will_of_the_last_connection() {
         assert!(seen.ends_with(&[b"offline", &online[..]].concat()), "{}", seen.escape_ascii());
     });
 }
+
+#[test]
+fn a_device_replaces_its_connection_while_the_stream_of_its_will_changes_its_leader() {
+    for delay in 0..16 {
+        super::with_uneven_cluster(async move |cluster| {
+            let (_old, watcher) = (cluster.plug(0, true).await, cluster.watcher(2).await);
+            let operator = cluster.watcher(1).await;
+            let (at, info) = (delay % 3, "$JS.API.STREAM.INFO.$MQTT_msgs");
+            let before = leader(&cluster.ask(info, json!({})).await);
+            let step_down = async {
+                cluster.world.sleep(delay as u32 * MILLI / 2).await;
+                operator.send(b"PUB $JS.API.STREAM.LEADER.STEPDOWN.$MQTT_msgs r 0\r\n\r\n").await;
+            };
+            let _new = tokio::join!(cluster.plug(at, true), step_down);
+            assert_eq!(watcher.payloads().await, ["offline"], "{delay}");
+            assert_ne!(leader(&cluster.ask(info, json!({})).await), before);
+        });
+    }
+}

@@ -9,6 +9,7 @@ use crate::base::limits::{MQTT_ALIASES_MAX, MQTT_RECEIVE_MAX};
 use crate::broker::CloseReason;
 use crate::config::mqtt::MqttOptions;
 use crate::conn::input::poll_once;
+use crate::mqtt::api::kind;
 use crate::mqtt::delivery::receiver::Link;
 use crate::mqtt::delivery::requests::Requests;
 use crate::mqtt::names::SESSIONS;
@@ -170,7 +171,7 @@ impl Connection {
         began: Mono,
     ) -> Result<(Arc<Session>, bool), Ended> {
         let (mut attempts, mut waits) = (1..ATTEMPTS.0, WILL_PAUSES_MS.into_iter());
-        let clock = sessions.api.hub.env.clock();
+        let (clock, repeats) = (sessions.api.hub.env.clock(), sessions.api.repeats(kind::STORE));
         loop {
             let session = self.find(sessions, &connect.client_id).await?;
             // The will must come before all that this connection publishes.
@@ -198,8 +199,11 @@ impl Connection {
                 (present, !present || has_passed || is_begun || state.will_delay_s() == Some(0))
             };
             let taken = match Box::pin(will::end_stored(sessions, &session, will_is_due)).await {
-                // The server that the client comes from has been faster.
-                Err(problem) if problem.is_conflict() && attempts.next().is_some() => {
+                // The server that the client comes from has been faster, or a stream has changed its leader.
+                Err(problem)
+                    if problem.is_conflict() && attempts.next().is_some()
+                        || repeats.follow(&problem).await =>
+                {
                     sessions.remove(&session);
                     continue;
                 }
