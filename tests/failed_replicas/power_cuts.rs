@@ -182,7 +182,7 @@ fn messages_that_busy_replicas_have_not_written_yet_survive_a_kill() {
         assert!(cluster.stream(0).state().messages == 40 && written(cluster) < 40);
         cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
         for at in 0..3 {
-            cluster.servers[at] = super::start(cluster.servers[at].0.host().start()).await;
+            cluster.servers[at] = start(cluster.servers[at].0.host().start()).await;
         }
         cluster.world.sleep(SETTLE).await;
         assert_eq!([0, 1, 2].map(|at| cluster.stream(at).state().messages), [40; 3]);
@@ -210,4 +210,29 @@ fn an_election_leaves_an_idle_stream_in_no_doubt_after_a_power_cut() {
         restart(cluster, Death::PowerCut, 2).await;
         assert_eq!(cluster.publish().await, Some(2));
     });
+}
+
+#[test]
+fn a_group_that_is_created_while_all_servers_fail_gets_a_leader_by_an_ordinary_election() {
+    for delay in [4, 8, 16, 32, 48, 52] {
+        super::with_uneven_cluster(async move |cluster| {
+            let socket = cluster.client.env().net().connect("n0", 4222).await.unwrap();
+            let config = json!({"name": "S", "num_replicas": 3}).to_string();
+            let create = format!("PUB $JS.API.STREAM.CREATE.S r {}\r\n{config}\r\n", config.len());
+            socket.write_all(create.as_bytes()).await.unwrap();
+            cluster.world.sleep(delay * MILLI).await;
+            cluster.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
+            for at in 0..3 {
+                cluster.servers[at] = start(cluster.servers[at].0.host().start()).await;
+            }
+            cluster.world.sleep(14_000 * MILLI).await;
+            let streams = Vec::from_iter(cluster.servers.iter().filter_map(|(_, server)| {
+                server.jetstream().unwrap().account("$G").unwrap().stream("S").ok()
+            }));
+            assert!(
+                streams.iter().any(|it| it.leads()) || streams.is_empty() && delay < 16,
+                "{delay}"
+            );
+        });
+    }
 }

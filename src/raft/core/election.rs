@@ -92,6 +92,7 @@ impl Core {
     /// Whether this member may campaign. If not, it tries again later.
     pub(super) fn may_campaign(&mut self, now: Mono) -> bool {
         if self.must_wait(now) {
+            self.ask_terms_to_vote(now);
             // A chosen successor retries quickly: the group is leaderless while it applies its last
             // entries.
             let hurries = self.chosen && !self.paused && self.processed < self.released;
@@ -251,7 +252,7 @@ impl Core {
             self.record_contact(now, response.peer);
             self.count_vote(now, response.peer, response.empty);
         }
-        self.note_term(&response);
+        self.note_term(now, &response);
     }
 
     /// Notes that any vote which this member has forgotten was cast before `at`.

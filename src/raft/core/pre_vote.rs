@@ -93,7 +93,7 @@ impl Core {
             && self.peers().iter().all(|peer| self.is_pre_voter(*peer))
     }
 
-    fn is_pre_voter(&self, peer: PeerId) -> bool {
+    pub(super) fn is_pre_voter(&self, peer: PeerId) -> bool {
         peer == self.id || self.pre_voters.contains(&peer)
     }
 

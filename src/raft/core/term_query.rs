@@ -4,8 +4,11 @@
 //! leader replaces. So it stores and applies what a leader sends, but acknowledges nothing until
 //! `size - quorum + 1` others have told their terms. They overlap every majority that it was part
 //! of. A vote request with term 0 asks for a term and changes nothing, also on upstream's servers.
+//!
+//! One that has lost its vote, too, abstains for a while. It need not once all others have told their terms:
+//! any candidate that had its vote has told that term or a later one.
 
-use super::{Action, Core};
+use super::{Action, CAMPAIGN_TIMEOUT, Core};
 use crate::base::Mono;
 use crate::base::sorted::SortedMap;
 use crate::raft::wire::{PeerId, VoteRequest, VoteResponse};
@@ -53,12 +56,28 @@ impl Core {
         self.actions.push(Action::RequestVotes(request));
     }
 
-    /// Notes another member's term. The caller has entered it, if it is a later one.
-    pub(super) fn note_term(&mut self, response: &VoteResponse) {
-        if let Some(query) = self.query.as_mut().filter(|_| response.peer != self.id) {
-            *query.answers.entry(response.peer).or_default() |= !response.empty;
-            self.confirm_match();
+    /// Asks for the terms in place of a campaign, if this member abstains and knows all others. Upstream's
+    /// servers are not asked, since each request would delay their campaigns.
+    pub(super) fn ask_terms_to_vote(&mut self, now: Mono) {
+        let are_ours = self.peers().iter().all(|peer| self.is_pre_voter(*peer));
+        if self.managed && are_ours && self.forgot_term() && self.is_silent(now) {
+            self.request_terms();
         }
+    }
+
+    /// Notes another member's term. The caller has entered it, if it is a later one.
+    pub(super) fn note_term(&mut self, now: Mono, response: &VoteResponse) {
+        let Some(query) = self.query.as_mut().filter(|_| response.peer != self.id) else { return };
+        *query.answers.entry(response.peer).or_default() |= !response.empty;
+        let mut voters = self.members.peers().iter().chain(&self.assigned);
+        let all_answered = voters.all(|peer| *peer == self.id || query.answers.contains_key(peer));
+        if all_answered && self.managed && self.leader.is_none() && self.is_silent(now) {
+            // The lost vote may be of this term.
+            (self.silent_until, self.vote) = (None, self.vote.or(Some(self.id)));
+            self.save_vote();
+            self.reset_election(now, CAMPAIGN_TIMEOUT);
+        }
+        self.confirm_match();
     }
 
     /// Notes that the log matches the leader's, and acknowledges that if the term is known.
@@ -79,8 +98,7 @@ impl Core {
             if !is_known || query.matched != Some(self.term) {
                 return;
             }
-            // Any candidate that had this member's vote has told that term or a later one. This term
-            // has its leader, so the member is free to vote in the next.
+            // This term has its leader, so the member is free to vote in the next.
             if all_answered && self.leader.is_some() {
                 self.silent_until = None;
                 self.vote = self.vote.or(self.leader);
