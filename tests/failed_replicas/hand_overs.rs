@@ -298,3 +298,38 @@ fn what_a_stream_republishes_is_stored_once_and_in_order() {
         assert_eq!(Vec::<usize>::from_iter(stored), Vec::from_iter(0..COUNT));
     });
 }
+
+#[test]
+fn a_pinned_client_keeps_its_pin() {
+    with_uneven_cluster(async |cluster| {
+        cluster.create(3).await;
+        let config = json!({
+            "durable_name": "C", "ack_policy": "explicit", "ack_wait": 1_u64 << 42,
+            "priority_policy": "pinned_client", "priority_groups": ["G"], "priority_timeout": 600_000_000_000_u64,
+        });
+        let create = json!({"stream_name": "S", "config": config});
+        cluster.ask("$JS.API.CONSUMER.CREATE.S.C", create).await;
+        cluster.send(&"PUB S 1\r\nx\r\n".repeat(3)).await;
+        let pull = async |id: &str| {
+            let body =
+                json!({"batch": 1, "group": "G", "id": id, "expires": 1_000_000_000}).to_string();
+            let text = format!(
+                "CONNECT {{\"headers\":true}}\r\nSUB r 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.C r {}\r\n{body}\r\n",
+                body.len()
+            );
+            nats::messages(cluster.exchange(0, 4222, &text).await.as_bytes()).remove(0).headers
+        };
+        let pinned = pull("").await;
+        let id = pinned.split_once("Nats-Pin-Id:").unwrap().1.trim();
+        cluster.ask("$JS.API.CONSUMER.LEADER.STEPDOWN.S.C", json!({})).await;
+        assert!(pull("").await.contains("408 Request Timeout"), "another client stands by");
+        assert_eq!(pull(id).await, pinned);
+
+        // No later leader brings a pin back that has ended.
+        cluster.ask("$JS.API.CONSUMER.UNPIN.S.C", json!({"group": "G"})).await;
+        let at = leader(&cluster.ask("$JS.API.CONSUMER.INFO.S.C", json!({})).await);
+        cluster.restart(at).await;
+        let info = cluster.ask("$JS.API.CONSUMER.INFO.S.C", json!({})).await;
+        assert!(info["priority_groups"][0]["pinned_client_id"].is_null(), "{info}");
+    });
+}

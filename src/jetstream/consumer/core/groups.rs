@@ -7,7 +7,7 @@ use crate::model::PriorityPolicy;
 const LOOKED_UP: usize = 16;
 
 /// The pinned client, which gets all messages of its priority group.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pin {
     /// The pin id that the client must send with its requests.
     pub id: String,
@@ -17,6 +17,13 @@ pub struct Pin {
     pub since: i64,
     /// When the pin expires unless the client pulls again.
     pub ends: i64,
+}
+
+impl Pin {
+    /// The same pin on a clock that is ahead by `ns`.
+    pub fn shifted(self, ns: i64) -> Self {
+        Self { since: self.since.saturating_add(ns), ends: self.ends.saturating_add(ns), ..self }
+    }
 }
 
 impl Core {
@@ -123,6 +130,16 @@ impl Core {
     /// The pinned client.
     pub fn pin(&self) -> Option<&Pin> {
         self.pin.as_deref()
+    }
+
+    /// Goes on with the pinned client of the last leader, if the configuration still has its group.
+    pub fn inherit_pin(&mut self, pin: Pin) {
+        let config = &self.config;
+        if config.priority_policy == PriorityPolicy::PinnedClient
+            && config.priority_groups.contains(&pin.group)
+        {
+            self.pin = Some(Box::new(pin));
+        }
     }
 
     /// A request of the pinned client keeps it pinned.

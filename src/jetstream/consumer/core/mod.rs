@@ -54,7 +54,7 @@ use crate::jetstream::stream::removals::Removals;
 use crate::model::{AckPolicy, ConsumerConfig, SequencePair, Time};
 use crate::store::stream::{Filter, StoreError, StoredMessage, StreamStore};
 use crate::wire::{headers, subject};
-use groups::Pin;
+pub use groups::Pin;
 use keys::Keys;
 use lag::Lag;
 use letters::DeadLetters;

@@ -2,6 +2,7 @@
 
 use super::Update;
 use crate::base::codec::{Cursor, put_uvarint, put_varint, unzigzag};
+use crate::jetstream::consumer::core::Pin;
 
 const DELIVERED: u8 = 7;
 const ACKED: u8 = 8;
@@ -11,7 +12,7 @@ const REMOVE_REQUEST: u8 = 13;
 const RESET: u8 = 18;
 
 /// An entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
     /// A change of the delivery state.
     Update(Update),
@@ -21,11 +22,14 @@ pub enum Entry<'a> {
     RequestGone(&'a [u8]),
     /// The consumer's configuration is that of the meta log at this index, or a later one.
     MetaIndex(u64),
+    /// The client that is pinned at a hand-over. Its times count from then.
+    Pin(Pin),
 }
 
-/// Upstream has no [`Entry::MetaIndex`], but ignores the end of an unknown pull request. No reply
-/// subject has a blank.
+/// Upstream has no [`Entry::MetaIndex`] and no [`Entry::Pin`], but ignores the end of an unknown pull request.
+/// No reply subject has a blank.
 const META_INDEX: &[u8] = b"meta ";
+const PIN: &[u8] = b"pin ";
 
 /// Appends an encoded update. `wall` converts the core's monotonic time to wall clock time.
 pub fn encode(update: &Update, wall: impl Fn(i64) -> i64, out: &mut Vec<u8>) {
@@ -70,6 +74,23 @@ pub fn encode_meta_index(index: u64) -> Vec<u8> {
     encode_request(&[META_INDEX, &index.to_le_bytes()].concat(), false)
 }
 
+/// Encodes an [`Entry::Pin`].
+pub fn encode_pin(pin: &Pin) -> Vec<u8> {
+    let (since, ends) = (pin.since.to_le_bytes(), pin.ends.to_le_bytes());
+    let parts = [PIN, &since, &ends, pin.id.as_bytes(), b" ", pin.group.as_bytes()];
+    encode_request(&parts.concat(), false)
+}
+
+fn decode_pin(bytes: &[u8]) -> Option<Pin> {
+    let (since, bytes) = bytes.strip_prefix(PIN)?.split_first_chunk()?;
+    let (ends, names) = bytes.split_first_chunk()?;
+    let (id, group) = str::from_utf8(names).ok()?.split_once(' ')?;
+    let (since, ends) = (i64::from_le_bytes(*since), i64::from_le_bytes(*ends));
+    // The id goes into headers.
+    let is_plain = id.bytes().all(|byte| byte.is_ascii_graphic());
+    is_plain.then(|| Pin { id: id.to_owned(), group: group.to_owned(), since, ends })
+}
+
 /// Reads an entry; `None` if it is damaged or unknown. Times are the wall clock's.
 pub fn decode(bytes: &[u8]) -> Option<Entry<'_>> {
     let (op, rest) = bytes.split_first()?;
@@ -92,7 +113,8 @@ pub fn decode(bytes: &[u8]) -> Option<Entry<'_>> {
         ADD_REQUEST => Entry::Request(rest),
         REMOVE_REQUEST => {
             let index = rest.strip_prefix(META_INDEX).and_then(|index| Cursor::new(index).u64());
-            index.map_or(Entry::RequestGone(rest), Entry::MetaIndex)
+            let own = index.map(Entry::MetaIndex).or_else(|| decode_pin(rest).map(Entry::Pin));
+            own.unwrap_or(Entry::RequestGone(rest))
         }
         _ => return None,
     })

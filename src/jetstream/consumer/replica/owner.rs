@@ -9,6 +9,7 @@ use crate::base::sorted::SortedSet;
 use crate::broker::Posts;
 use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::consumer::Consumer;
+use crate::jetstream::consumer::core::Pin;
 use crate::jetstream::events::{self, PeerInfo};
 use crate::jetstream::group::{
     ApplyResult, Deferred, Drain, Event, Group, HandOver, Owner, ReplicaState, Replicated, Role,
@@ -38,6 +39,8 @@ pub(super) struct CommittedState {
     pub recovered: Recovered,
     /// The reply subjects of the pull requests that wait at the leader.
     pub requests: SortedSet<Box<[u8]>>,
+    /// The client that was pinned at the last hand-over, and the term which that has ended.
+    pub pin: Option<Box<(Pin, u64)>>,
     /// When this server applied the last delivery and the last acknowledgement.
     pub last_times: (Option<i64>, Option<i64>),
     /// How many entries the last [pruning](Replica::prune) has left.
@@ -61,6 +64,7 @@ impl CommittedState {
             is_as_opened: has_begun,
             recovered: Recovered::default(),
             requests: SortedSet::new(),
+            pin: None,
             last_times: (None, None),
             kept: 0,
             meta_index: 0,
@@ -210,6 +214,9 @@ impl Replica {
                     Some(Entry::Request(reply)) => _ = committed.requests.insert(reply.into()),
                     Some(Entry::RequestGone(reply)) => _ = committed.requests.remove(reply),
                     Some(Entry::MetaIndex(index)) => committed.meta_index = index,
+                    Some(Entry::Pin(pin)) => {
+                        committed.pin = Some(Box::new((pin.shifted(now), at.0)))
+                    }
                     None => return ApplyResult::Unreadable,
                 }
             }

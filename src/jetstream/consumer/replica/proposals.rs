@@ -174,6 +174,7 @@ impl Proposals {
 
 impl Consumer {
     /// Takes the waiting pull requests out, and proposes their end, so that no successor answers them.
+    /// The successor gets the pinned client.
     pub(super) fn take_requests(&self) -> Vec<Request> {
         let mut requests = Vec::new();
         self.publish(|posts| {
@@ -184,6 +185,9 @@ impl Consumer {
             let mut entries = Entries::default();
             proposals.skips = 0;
             proposals.note_requests(&state.core, &mut entries);
+            if let Some(pin) = state.core.pin() {
+                entries.push(&entries::encode_pin(&pin.clone().shifted(-self.now())));
+            }
             proposals.propose(entries, posts);
         });
         requests

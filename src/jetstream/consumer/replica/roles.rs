@@ -25,12 +25,14 @@ impl Replica {
         term: u64,
     ) -> Result<Posts, String> {
         let config = consumer.config();
-        let (found, requests, last_times, recovered_seq) = {
+        let (found, requests, pin, last_times, recovered_seq) = {
             let mut committed = self.committed.lock();
             let found = committed.has_begun.then(|| committed.core.state().clone());
             (
                 found,
                 std::mem::take(&mut committed.requests),
+                // A leader in between may have ended the pin.
+                committed.pin.take().filter(|it| it.1.saturating_add(1) == term).map(|it| it.0),
                 committed.last_times,
                 committed.recovered_seq(&config),
             )
@@ -46,6 +48,7 @@ impl Replica {
             if let Some(core) = core {
                 (state.core, state.recovered_seq) = (core, recovered_seq);
                 state.core.set_last_times(last_times);
+                pin.into_iter().for_each(|pin| state.core.inherit_pin(pin));
                 (state.is_follower, state.busy, state.again) = (false, false, false);
                 consumer.watch_interest(state);
                 for reply in &requests {
