@@ -275,3 +275,21 @@ fn one_replica_does_not_bring_a_message_back_to_two_that_have_restarted() {
         });
     }
 }
+
+#[test]
+fn an_unwanted_message_whose_tombstone_is_lost_needs_no_repair() {
+    with_cluster(async |cluster| {
+        let config = json!({"name": "S", "num_replicas": 3, "retention": "interest"});
+        let at = (leader(&cluster.ask("$JS.API.STREAM.CREATE.S", config).await) + 1) % 3;
+        let message = "HPUB S 28 28\r\nNATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n\r\n";
+        cluster.send(&format!("CONNECT {{\"headers\":true}}\r\n{message}")).await;
+        cluster.servers[at].0.die(Death::Kill);
+        let (disk, path) = (cluster.servers[at].0.host().disk(), file("msgs/1.blk"));
+        let block = disk.read(&path).unwrap();
+        disk.write(&path, &block[..Record::decode_unverified(&block).unwrap().len], 0o600).unwrap();
+        cluster.bring_up(&[at]).await;
+        let state = cluster.stream(at).state();
+        assert_eq!((state.last_seq, state.messages), (1, 0));
+        assert_eq!(cluster.repairs(), []);
+    });
+}

@@ -451,7 +451,7 @@ impl Turn<'_> {
     ) {
         let seq = self.seq_before(message).saturating_add(1);
         let applied = self.drop_diverged(seq, message).and_then(|()| match seq {
-            seq if seq <= self.store.last_seq() => Ok(()),
+            seq if seq <= self.store.last_seq() => self.drop_unwanted(seq, message),
             seq if message.is_skipped() => self.skip_through(seq, None),
             _ => self.apply_next(message, directives, batch),
         });
@@ -463,6 +463,21 @@ impl Turn<'_> {
             Err(e) => return self.store_failed(e),
         }
         self.passed(seq.min(self.store.last_seq()), message);
+    }
+
+    /// Removes a message that the store has although nobody wanted it. One with an id is written and then
+    /// removed, and a crash can come in between.
+    fn drop_unwanted(&mut self, seq: u64, message: &Message<'_>) -> Result<(), StoreError> {
+        let is_removed = self.pending_final_state().is_some_and(|end| end.has_removed(seq));
+        let found = &mut self.ingest.found;
+        if (message.wanted == Some(false) || is_removed)
+            && self.store.load(seq, found).is_ok()
+            && found.time_ns == message.time_ns
+        {
+            self.is_changed = true;
+            self.store.remove(seq)?;
+        }
+        Ok(())
     }
 
     /// Notes that the log has reached this stream sequence with a message, which is in flight no more.
