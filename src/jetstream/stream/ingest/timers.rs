@@ -176,14 +176,18 @@ impl Turn<'_> {
 
     /// Removes what has expired by `time_ns`, and adds a delete marker where a subject becomes empty.
     pub(super) fn expire(&mut self, time_ns: i64) {
-        self.is_changed = true;
-        match self.store.expire(time_ns) {
+        let before = self.store.fast_state();
+        let next = self.store.expire(time_ns);
+        // A change without messages wakes all consumers, and an interest stream gets a tick for each new one.
+        self.is_changed |= next.is_err() || self.store.fast_state() != before;
+        match next {
             Ok(Some(next)) => self.plan(Task::Expire, next),
             Ok(None) => {}
             Err(e) => return self.store_failed(e),
         }
         let mut effects = Effects::default();
         self.take_effects(&mut effects);
+        self.is_changed |= !effects.expired.is_empty();
         for expired in std::mem::take(&mut effects.expired) {
             if !self.sends_acks() || expired.marker && self.is_congested() {
                 // The leader proposes the removal or the marker. Until then the store repeats it.
