@@ -429,6 +429,8 @@ pub const MQTT_UNRELEASED_MAX: usize = 4 * 1024 * 1024;
 /// The streams of an account that are searched for sessions of servers before 2.10. The account can
 /// forge the list, by a mapping.
 pub const MQTT_LISTED_STREAMS_MAX: usize = 262_144;
+/// Most ids of messages with QoS 2 that a stream keeps beyond its duplicate window.
+pub const LASTING_IDS_MAX: usize = 250_000;
 /// Most unreleased messages of a client of MQTT 5: the server's "receive maximum".
 pub const MQTT_RECEIVE_MAX: u16 = 1024;
 /// Most topic aliases of an MQTT connection, in each direction.

@@ -56,20 +56,21 @@ impl Importers {
         block
     }
 
-    /// Posts the copies. A message with QoS 2 has a scope and a sequence, which give them an id.
-    pub(super) fn store(
+    /// The copies. `id` tells the id of one by the importer's name, if the message has QoS 2.
+    pub(super) fn copies(
         &self,
-        posts: &mut Posts,
         message: &Message<'_>,
-        once: Option<(&str, u64)>,
-    ) {
+        id: impl Fn(&str) -> Option<String>,
+    ) -> Posts {
+        let mut posts = Posts::default();
         for (account, subject) in &self.0 {
             let (to, mut headers) = (&[MESSAGES.1.as_bytes(), subject].concat(), message.headers());
-            if let Some((scope, seq)) = once {
-                mark_once(headers.to_mut(), &format!("{scope}{}-", name(account, subject)), seq);
+            if let Some(id) = id(&name(account, subject)) {
+                mark_once(headers.to_mut(), &id);
             }
             let (headers, payload) = (&headers, message.payload);
             posts.post(&Post { account, to, subject: to, reply: b"", headers, payload });
         }
+        posts
     }
 }

@@ -83,17 +83,21 @@ pub(super) fn marked_connection(block: &[u8]) -> Option<u64> {
     headers::value(block, CONNECTION).and_then(crate::base::text::parse_u64)
 }
 
-/// Gives the stored copy of a released message an id: the sequence that it had while unreleased. The
-/// stream then drops the copy that a repeated PUBREL would store. Streams behind leaf connections
-/// get the copy too, so the id begins with the `scope` of that sequence.
-pub(super) fn mark_once(block: &mut Vec<u8>, scope: &str, unreleased_seq: u64) {
+/// Upstream's id for the stored copy of a released message: the sequence that it had while unreleased. Streams
+/// behind leaf connections get the copy too, so the id begins with the `scope` of that sequence.
+pub(super) fn release_id(scope: &str, unreleased_seq: u64) -> String {
+    format!("q2-{scope}{unreleased_seq}")
+}
+
+/// Gives a message an id, so that a stream drops its repeats.
+pub(super) fn mark_once(block: &mut Vec<u8>, id: &str) {
     block.truncate(block.len() - "\r\n".len());
-    block.extend_from_slice(format!("Nats-Msg-Id:q2-{scope}{unreleased_seq}\r\n\r\n").as_bytes());
+    block.extend_from_slice(format!("Nats-Msg-Id:{id}\r\n\r\n").as_bytes());
 }
 
 /// Gives the copy of a will an id, by the hash of its session and its sequence among the sessions.
 pub(super) fn mark_will(block: &mut Vec<u8>, hash: &str, seq: u64) {
-    mark_once(block, &format!("will-{hash}-"), seq);
+    mark_once(block, &release_id(&format!("will-{hash}-"), seq));
 }
 
 const ORIGIN: &[u8] = b"Nmqtt-Origin";

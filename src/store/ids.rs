@@ -1,8 +1,13 @@
 //! Message ids within the duplicate window. They outlast their messages, so they are part of a
 //! store's state.
+//!
+//! An id `q2/<slot>/<number>` is *lasting*: it counts beyond the window, until the window of a later id of its
+//! slot has ended. An MQTT session has a slot for each open release, which its client may repeat at any time.
 
 use crate::base::codec::Cursor;
-use hashbrown::{DefaultHashBuilder, HashTable};
+use crate::base::limits::LASTING_IDS_MAX;
+use crate::base::sorted::SortedMap;
+use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use highway::{HighwayHash, HighwayHasher, Key};
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
@@ -10,6 +15,11 @@ use std::hash::BuildHasher;
 /// Stands for an id, in files and between servers too. Whoever forges another's digest gains nothing
 /// over sending that id.
 type Digest = [u64; 2];
+
+/// Begins a lasting id.
+pub const LASTING: &str = "q2/";
+/// The second word of such an id's digest has this mark, above so many bits of the digest of its slot.
+const LASTING_MARK: (u64, u32) = (0x71_32_2f, 40);
 
 /// The id of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +40,16 @@ impl KnownId {
         Self { digest: digest(id), seq, time_ns }
     }
 
+    /// Whether it counts beyond the window.
+    pub fn is_lasting(&self) -> bool {
+        self.digest[1] >> LASTING_MARK.1 == LASTING_MARK.0
+    }
+
+    /// Whether it may still count, if the window begins after `since_ns`.
+    pub fn counts_since(&self, since_ns: i64) -> bool {
+        self.time_ns > since_ns || self.is_lasting()
+    }
+
     /// Appends its bytes.
     pub fn encode(&self, out: &mut Vec<u8>) {
         for word in [self.digest[0], self.digest[1], self.seq, self.time_ns as u64] {
@@ -48,7 +68,37 @@ impl KnownId {
 }
 
 fn digest(id: &[u8]) -> Digest {
-    HighwayHasher::new(Key::default()).hash128(id)
+    let hash = |bytes| HighwayHasher::new(Key::default()).hash128(bytes);
+    let slot =
+        id.strip_prefix(LASTING.as_bytes()).and_then(|it| it.get(..memchr::memrchr(b'/', it)?));
+    let (whole, (mark, bits)) = (hash(id), LASTING_MARK);
+    slot.map_or(whole, |slot| [whole[0], mark << bits | hash(slot)[0] >> (u64::BITS - bits)])
+}
+
+/// Of each slot, the last lasting id whose window has ended.
+#[derive(Debug, Default)]
+struct Aged {
+    by_seq: SortedMap<u64, KnownId>,
+    /// Their sequences, by the second words of their digests.
+    by_slot: HashMap<u64, u64>,
+}
+
+impl Aged {
+    fn get(&self, digest: Digest) -> Option<&KnownId> {
+        self.by_seq.get(self.by_slot.get(&digest[1])?).filter(|known| known.digest == digest)
+    }
+
+    fn push(&mut self, new: KnownId) {
+        if let Some(replaced) = self.by_slot.insert(new.digest[1], new.seq) {
+            self.by_seq.remove(&replaced);
+        }
+        self.by_seq.insert(new.seq, new);
+        if self.by_seq.len() > LASTING_IDS_MAX
+            && let Some((_, oldest)) = self.by_seq.pop_first()
+        {
+            self.by_slot.remove(&oldest.digest[1]);
+        }
+    }
 }
 
 /// The message ids within the duplicate window.
@@ -61,12 +111,14 @@ pub struct Ids {
     /// The number of entries removed from the front so far; it wraps around.
     gone: u32,
     /// Each id's latest entry.
-    latest: HashTable<Slot>,
+    latest: HashTable<Place>,
+    /// They come before all entries.
+    aged: Option<Box<Aged>>,
 }
 
 /// Holds its own hash, so that a growing table need not look at the entries.
 #[derive(Clone, Copy, Debug)]
-struct Slot {
+struct Place {
     hash: u32,
     /// The entry's index, plus [`Ids::gone`].
     number: u32,
@@ -78,20 +130,43 @@ fn widened(hash: u32) -> u64 {
 }
 
 impl Ids {
-    /// The sequence of the message with this id, if it was stored within `window_ns`.
+    /// The sequence of the message with this id, if that is lasting or was stored within `window_ns`.
     pub fn get(&self, id: &[u8], window_ns: i64, now_ns: i64) -> Option<u64> {
-        if self.entries.is_empty() {
+        if self.is_empty() {
             return None;
         }
         let digest = digest(id);
         let hash = self.hasher.hash_one(digest) as u32;
-        let is_it = |it: &Slot| it.hash == hash && self.entry(it).digest == digest;
-        let entry = self.entry(self.latest.find(widened(hash), is_it)?);
-        (now_ns.saturating_sub(entry.time_ns) < window_ns).then_some(entry.seq)
+        let is_it = |it: &Place| it.hash == hash && self.entry(it).digest == digest;
+        let entry = match self.latest.find(widened(hash), is_it) {
+            Some(place) => self.entry(place),
+            None => *self.aged.as_ref()?.get(digest)?,
+        };
+        entry.counts_since(now_ns.saturating_sub(window_ns)).then_some(entry.seq)
     }
 
-    fn entry(&self, slot: &Slot) -> KnownId {
-        self.entries[slot.number.wrapping_sub(self.gone) as usize]
+    fn entry(&self, place: &Place) -> KnownId {
+        self.entries[place.number.wrapping_sub(self.gone) as usize]
+    }
+
+    /// How many ids there are.
+    pub fn len(&self) -> usize {
+        self.entries.len() + self.aged.as_ref().map_or(0, |aged| aged.by_seq.len())
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The sequence of the last lasting id whose window has ended, or 0.
+    pub fn last_aged_seq(&self) -> u64 {
+        self.aged.as_ref().and_then(|aged| aged.by_seq.last_key_value()).map_or(0, |(seq, _)| *seq)
+    }
+
+    /// Forgets the lasting ids whose window has ended.
+    pub fn forget_aged(&mut self) {
+        self.aged = None;
     }
 
     /// Remembers that an id was stored as `seq`, the last message, if the window is positive.
@@ -103,19 +178,19 @@ impl Ids {
     }
 
     fn push(&mut self, new: KnownId) {
-        let Self { hasher, entries, gone, latest } = self;
+        let Self { hasher, entries, gone, latest, .. } = self;
         let (number, hash) =
             (gone.wrapping_add(entries.len() as u32), hasher.hash_one(new.digest) as u32);
         entries.push_back(new);
-        let is_it = |it: &Slot| {
+        let is_it = |it: &Place| {
             it.hash == hash && entries[it.number.wrapping_sub(*gone) as usize].digest == new.digest
         };
-        latest.entry(widened(hash), is_it, |it| widened(it.hash)).insert(Slot { hash, number });
+        latest.entry(widened(hash), is_it, |it| widened(it.hash)).insert(Place { hash, number });
     }
 
     /// Adds the ids of any messages. One that is known stays as it is.
     pub fn merge(&mut self, others: impl IntoIterator<Item = KnownId>) {
-        let mut all = Vec::from(std::mem::take(self).entries);
+        let mut all = Vec::from_iter(std::mem::take(self).after(0));
         all.extend(others);
         all.sort_by_key(|known| known.seq);
         all.dedup_by_key(|known| known.seq);
@@ -123,19 +198,21 @@ impl Ids {
     }
 
     /// The ids of the messages after `seq`, in order.
-    pub fn after(&self, seq: u64) -> impl ExactSizeIterator<Item = KnownId> {
-        self.entries.range(self.entries.partition_point(|known| known.seq <= seq)..).copied()
+    pub fn after(&self, seq: u64) -> impl Iterator<Item = KnownId> {
+        let aged = self.aged.iter().flat_map(move |it| it.by_seq.range(seq.saturating_add(1)..));
+        let recent = self.entries.range(self.entries.partition_point(|known| known.seq <= seq)..);
+        aged.map(|(_, known)| known).chain(recent).copied()
     }
 
     /// Forgets the ids of the messages after `seq`, whose sequences will be used again.
     pub fn truncate(&mut self, seq: u64) {
-        if self.after(seq).len() > 0 {
-            let all = std::mem::take(self).entries;
-            self.merge(all.into_iter().take_while(|known| known.seq <= seq));
+        if self.after(seq).next().is_some() {
+            let all = std::mem::take(self);
+            self.merge(all.after(0).take_while(|known| known.seq <= seq));
         }
     }
 
-    /// Forgets ids older than `window_ns`. Returns when the next one expires.
+    /// Forgets ids older than `window_ns`, but for lasting ones. Returns when the next window ends.
     pub fn forget(&mut self, window_ns: i64, now_ns: i64) -> Option<i64> {
         while let Some(first) = self.entries.front() {
             if now_ns.saturating_sub(first.time_ns) < window_ns {
@@ -147,7 +224,9 @@ impl Ids {
             {
                 entry.remove();
             }
-            self.entries.pop_front();
+            if let Some(lasting) = self.entries.pop_front().filter(KnownId::is_lasting) {
+                self.aged.get_or_insert_default().push(lasting);
+            }
             self.gone = self.gone.wrapping_add(1);
         }
         // The set is empty: release the memory left from a burst.
@@ -158,7 +237,9 @@ impl Ids {
 
     /// The memory that the ids need, in bytes.
     pub fn bytes(&self) -> usize {
-        self.entries.len() * (size_of::<KnownId>() + size_of::<Slot>())
+        let aged = self.len() - self.entries.len();
+        // An aged one is in two maps.
+        (self.len() + aged) * (size_of::<KnownId>() + size_of::<Place>())
     }
 }
 
@@ -191,6 +272,24 @@ mod tests {
             prop_assert_eq!(ids.forget(WINDOW, now + WINDOW), None);
             prop_assert_eq!(ids.latest.len(), 0);
         }
+    }
+
+    #[test]
+    fn a_lasting_id_counts_until_the_window_of_the_next_one_in_its_slot_has_ended() {
+        let all: [&[u8]; 4] = [b"q2/a/1", b"q2/b/1", b"q2/a", b"q2/a/2"];
+        let mut ids = Ids::default();
+        for (seq, (id, now)) in (1..).zip(all.into_iter().zip([0, 0, 0, 100])) {
+            ids.insert(id, seq, 10, now);
+        }
+        assert_eq!(all.map(|id| ids.get(id, 10, 105)), [Some(1), Some(2), None, Some(4)]);
+        assert_eq!(ids.forget(10, 200), None);
+        let mut copy = Ids::default();
+        copy.merge(ids.after(0));
+        for ids in [&ids, &copy] {
+            assert_eq!(all.map(|id| ids.get(id, 10, 200)), [None, Some(2), None, Some(4)]);
+        }
+        ids.truncate(3);
+        assert_eq!(all.map(|id| ids.get(id, 10, 200)), [None, Some(2), None, None]);
     }
 
     #[test]

@@ -175,6 +175,46 @@ fn a_release_is_published_and_stored_once_wherever_its_server_dies() {
 }
 
 #[test]
+fn a_release_is_stored_once_however_late_the_device_repeats_it() {
+    for (delay, dying) in (1..12).flat_map(|delay| [(delay, 1), (delay, 3)]) {
+        super::with_uneven_cluster(async move |cluster| {
+            let config =
+                json!({"name": "state", "num_replicas": 3, "duplicate_window": 1_000_000_000});
+            cluster.ask("$JS.API.STREAM.CREATE.state", config).await;
+            let subscriber = cluster.peer(2, 1883).await;
+            subscriber.ask(&Connect { id: "absent".into(), ..Connect::default() }.encode()).await;
+            subscriber.ask(&packet(0x82, &[vec![0, 1], text("state"), vec![2]].concat())).await;
+            subscriber.ask(&packet(0xe0, b"")).await;
+            let device = cluster.plug(0, false).await;
+            for identifier in [1, 2] {
+                let message = Message::new("state", "once", 2).numbered(identifier).encode(false);
+                assert_eq!(device.ask(&message).await, ack(PUBREC, identifier));
+            }
+            device.send(&[ack(PUBREL, 1), ack(PUBREL, 2)].concat()).await;
+            cluster.world.sleep(delay * MILLI * 3 / 4).await;
+            cluster.servers[..dying].iter().for_each(|(process, _)| process.die(Death::Kill));
+            cluster.world.sleep(5 * SETTLE).await;
+            for at in 0..dying {
+                cluster.servers[at] = super::start(cluster.servers[at].0.host().start()).await;
+            }
+            cluster.world.sleep(SETTLE).await;
+            let device = cluster.plug(1, false).await;
+            assert_eq!(device.ask(&ack(PUBREL, 1)).await, ack(PUBCOMP, 1));
+            // A new message passes the second one, whose release is still open.
+            let message = Message::new("state", "new", 2).numbered(1).encode(false);
+            assert_eq!(device.ask(&message).await, ack(PUBREC, 1));
+            assert_eq!(device.ask(&ack(PUBREL, 1)).await, ack(PUBCOMP, 1));
+            cluster.world.sleep(5000 * MILLI).await;
+            assert_eq!(device.ask(&ack(PUBREL, 2)).await, ack(PUBCOMP, 2));
+            let account = cluster.servers[1].1.jetstream().unwrap().account("$G").unwrap();
+            let stored =
+                ["state", "$MQTT_msgs"].map(|it| account.stream(it).unwrap().state().last_seq);
+            assert_eq!(stored, [3, 3], "{delay} {dying}");
+        });
+    }
+}
+
+#[test]
 fn a_device_of_3_1_1_waits_for_room_in_its_stream() {
     with_cluster(async |cluster| {
         let config = json!({"name": "state", "max_msgs": 1, "discard": "new"});

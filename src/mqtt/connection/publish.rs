@@ -5,7 +5,7 @@
 
 use super::Connection;
 use super::ended::Ended;
-use super::unconfirmed::{Destination, Repeat, id_scope, once};
+use super::unconfirmed::{Destination, Repeat};
 use crate::base::Mono;
 use crate::base::limits::MQTT_ALIASES_MAX;
 use crate::base::text::quote;
@@ -275,7 +275,10 @@ impl Connection {
             if last.1.is_some()
                 || qos == 2 && !link.sessions.user_streams.knows_all(&link.sessions.api)
             {
-                let live = once(link, &live, cause);
+                let mut live = live;
+                if let Cause::Release(seq) = cause {
+                    names::mark_once(live.to_mut(), &self.release_id(link, "", seq));
+                }
                 let reply = match &last.1 {
                     Some(to) => self.expect_confirmation(&mapped, &live, (cause, request), to),
                     None => request.map(|(_, reply)| reply),
@@ -322,9 +325,12 @@ impl Connection {
         if self.max_payload().is_some_and(|max| marked.len() + message.payload.len() > max) {
             return None;
         }
-        let scope = id_scope(link);
-        let once = if let Cause::Release(seq) = cause { Some((&*scope, seq)) } else { None };
-        importers.store(&mut self.posts, message, once);
+        let id = |importer: &str| match cause {
+            Cause::Release(seq) => Some(self.release_id(link, &format!("{importer}-"), seq)),
+            _ => None,
+        };
+        let copies = importers.copies(message, id);
+        self.posts.append(copies);
         Some(marked)
     }
 
@@ -349,7 +355,7 @@ impl Connection {
             Cause::Packet(_) if message.qos == 0 => Then::Disregard,
             Cause::Packet(identifier) => Then::Answer(Ack::new(kind::PUBACK, identifier)),
             Cause::Release(seq) => {
-                names::mark_once(headers.to_mut(), &link.sessions.domain, seq);
+                names::mark_once(headers.to_mut(), &self.stored_release_id(link, seq));
                 Then::Nothing
             }
             Cause::Will => {

@@ -3,7 +3,7 @@
 //! The PUBRELs of one read are handled together. A conditional write of the session's record releases their
 //! messages, so subscribers get none twice. The connection then publishes them, waits until they are stored,
 //! removes the unreleased copies, and sends the PUBCOMPs. After a failure in between, the client repeats its
-//! PUBREL. Only streams then get the message again, and know it by its id.
+//! PUBREL. Only streams then get the message again, and know it by its id, however late that is.
 
 use super::Connection;
 use super::ended::Ended;
@@ -11,11 +11,12 @@ use super::publish::{Cause, Message, Outlet};
 use super::unreleased::{Entry, Phase, Step, Unreleased};
 use crate::broker::CloseReason;
 use crate::model::api::errors;
+use crate::model::short_hash;
 use crate::mqtt::all;
 use crate::mqtt::api::{Get, RequestError, unless};
 use crate::mqtt::delivery::receiver::Link;
 use crate::mqtt::extras::Extras;
-use crate::mqtt::names::{UNRELEASED, marked_connection, read_unreleased};
+use crate::mqtt::names::{self, UNRELEASED, marked_connection, read_unreleased};
 use crate::mqtt::session::takeover::TAKEOVER_MAX;
 use crate::wire::mqtt::{Ack, Reason, Split, kind, topic};
 
@@ -23,6 +24,20 @@ impl Connection {
     /// Whether PUBRELs wait for their PUBCOMP.
     pub(super) fn is_releasing(&self) -> bool {
         self.unreleased.as_ref().is_some_and(|all| !all.published.is_empty())
+    }
+
+    /// The id of a release for the user's streams, or for those of an `importer`.
+    pub(super) fn release_id(&self, link: &Link, importer: &str, seq: u64) -> String {
+        let scope = id_scope(link) + importer;
+        let lasting = self.unreleased.as_ref().and_then(|all| all.lasting_id(&scope, seq));
+        lasting.unwrap_or_else(|| names::release_id(&scope, seq))
+    }
+
+    /// Its id for MQTT's own stream.
+    pub(super) fn stored_release_id(&self, link: &Link, seq: u64) -> String {
+        let all = self.unreleased.as_ref().filter(|all| all.slots.0.contains_key(&seq));
+        let lasting = all.and_then(|all| all.lasting_id(&id_scope(link), seq));
+        lasting.unwrap_or_else(|| names::release_id(&link.sessions.domain, seq))
     }
 
     /// What has to be done before the PUBREL at the front of `input` is handled.
@@ -61,17 +76,24 @@ impl Connection {
             }
         }
         let entries = all.by_identifier.values().filter(|entry| entry.phase != Phase::Received);
-        let mut released: Vec<_> = entries.map(|entry| entry.seq).collect();
-        released.sort_unstable();
-        {
+        let (open, salt) =
+            (entries.map(|entry| entry.seq).collect(), sessions.api.hub.rng().next_u64());
+        let before = {
             let mut state = session.lock();
             if !state.is_held_by(&self.client) {
                 return Err(CloseReason::DuplicateClientId.into());
             }
-            std::mem::swap(&mut state.received.released, &mut released);
-        }
+            let received = &mut state.received;
+            let before = received.released.clone();
+            if received.salt == 0 {
+                received.salt = salt as u32 | 1;
+            }
+            received.set_released(open);
+            all.slots = (received.slots(), received.salt);
+            before
+        };
         let saved = session.save_quietly(sessions).await;
-        Ok(saved.inspect_err(|_| session.lock().received.released = released)?)
+        Ok(saved.inspect_err(|_| session.lock().received.released = before)?)
     }
 
     /// Handles a PUBREL in the batch, if its message is stored and in memory. Returns whether it is.
@@ -153,7 +175,6 @@ impl Connection {
     }
 
     /// Completes the releases of a closed connection without an answer, if their messages get stored in time.
-    /// The client may repeat its PUBRELs when the streams have forgotten the ids.
     pub(super) async fn finish_releases(&mut self) {
         if !self.is_releasing() {
             return;
@@ -197,6 +218,12 @@ impl Connection {
         };
         Ok(published.iter().map(answer).collect())
     }
+}
+
+/// Sets the ids of a client apart in a stream that also gets those of other accounts and domains.
+fn id_scope(Link { sessions, session }: &Link) -> String {
+    let client = format!("{} {} {}", sessions.api.account.name, sessions.domain, session.id);
+    format!("{}-", short_hash(&client))
 }
 
 fn note_published(all: &mut Unreleased, identifier: u16, seq: u64) {

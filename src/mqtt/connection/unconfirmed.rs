@@ -10,15 +10,12 @@ use crate::base::text::quote;
 use crate::base::{Mono, Rng};
 use crate::broker::{Acknowledger, CloseReason, Matched, Post, Posts};
 use crate::model::api::errors;
-use crate::model::short_hash;
 use crate::mqtt::api::{LOOK_INTERVAL, RequestError, kind, timed_out};
 use crate::mqtt::delivery::receiver::Link;
 use crate::mqtt::hand_over::{Leader, subscriptions};
-use crate::mqtt::names::mark_once;
 use crate::mqtt::session::table::Sessions;
 use crate::mqtt::user_streams::UserStreams;
 use crate::wire::mqtt::{Version, topic};
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,21 +36,6 @@ impl Destination {
         let stream = Arc::new(sessions.stream_for(to, result.own_subs())?);
         Some(Self { leader: Leader::among(result.own_subs(), &stream.pattern), stream })
     }
-}
-
-/// The headers of a live message for the user's stream. One with QoS 2 gets an id, so that it is stored once.
-pub(super) fn once<'a>(link: &Link, headers: &'a [u8], cause: Cause) -> Cow<'a, [u8]> {
-    let mut headers = Cow::from(headers);
-    if let Cause::Release(seq) = cause {
-        mark_once(headers.to_mut(), &id_scope(link), seq);
-    }
-    headers
-}
-
-/// Sets the ids of a client apart in a stream that also gets those of other accounts and domains.
-pub(super) fn id_scope(Link { sessions, session }: &Link) -> String {
-    let client = format!("{} {} {}", sessions.api.account.name, sessions.domain, session.id);
-    format!("{}-", short_hash(&client))
 }
 
 /// Which messages their stream gets again.

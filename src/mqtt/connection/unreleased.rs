@@ -8,7 +8,7 @@ use super::ended::Ended;
 use super::publish::Message;
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
-use crate::base::sorted::SortedSet;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::broker::CloseReason;
 use crate::model::api::errors;
 use crate::mqtt::Pace;
@@ -18,6 +18,7 @@ use crate::mqtt::extras::Extras;
 use crate::mqtt::names::{
     UNRELEASED, mark_connection, marked_connection, read_unreleased, unreleased,
 };
+use crate::store::ids::LASTING;
 use crate::wire::mqtt::{Malformed, Publish, Version};
 use hashbrown::HashMap;
 
@@ -42,6 +43,8 @@ pub(super) struct Unreleased {
     connection: Option<u64>,
     /// Whether the session outlives the connection, so that its record has to know of releases.
     pub(super) lasts: bool,
+    /// The slots of the releases in that record, by their sequences, and its salt.
+    pub(super) slots: (SortedMap<u64, usize>, u32),
 }
 
 #[derive(Debug, Default)]
@@ -113,6 +116,12 @@ impl Unreleased {
         self.by_identifier.get(&identifier).is_some_and(|entry| entry.phase == Phase::Published)
     }
 
+    /// The id that the release of `seq` has among all of `scope`, if the client can repeat it after any time.
+    pub(super) fn lasting_id(&self, scope: &str, seq: u64) -> Option<String> {
+        let (slots, salt) = &self.slots;
+        slots.get(&seq).map(|slot| format!("{LASTING}{scope}{slot}/{salt:x}.{seq}"))
+    }
+
     pub(super) fn note_refusal(&mut self, seq: u64) {
         self.refused.insert(seq);
     }
@@ -177,7 +186,8 @@ impl Connection {
             (state.received.clone(), state.expiry_s > 0, state.may_have_unreleased)
         };
         let connection = session.connection_number(sessions);
-        let mut all = Box::new(Unreleased { connection, lasts, ..Unreleased::default() });
+        let slots = (received.slots(), received.salt);
+        let mut all = Box::new(Unreleased { connection, lasts, slots, ..Unreleased::default() });
         let (mut seq, mut last, mut pace) = (0_u64, 0, Pace::new(api.hub.env.clock()));
         for _ in (0..LISTED_MAX).take_while(|_| may_have_any) {
             let next = Get { seq: seq.saturating_add(1), next_by_subj: &filter, ..Get::default() };
@@ -192,8 +202,11 @@ impl Connection {
             seq = found.seq;
             let identifier = found.subject.rsplit('.').next().and_then(|it| it.parse().ok());
             if let Some(identifier) = identifier.filter(|_| !received.is_late(seq, writer)) {
-                let phase =
-                    if received.is_released(seq) { Phase::Interrupted } else { Phase::Received };
+                let phase = if all.slots.0.contains_key(&seq) {
+                    Phase::Interrupted
+                } else {
+                    Phase::Received
+                };
                 // The client may have moved on unnoticed, and its next connection's copy must stay.
                 let is_inherited = writer.zip(connection).is_none_or(|(writer, own)| writer < own);
                 all.by_identifier

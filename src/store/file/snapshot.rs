@@ -51,7 +51,7 @@ struct State<'a> {
 pub(in crate::store) fn removed_ids(ids: &Ids, state: &StreamState) -> String {
     let last =
         if state.num_deleted > 0 { state.last_seq } else { state.first_seq.saturating_sub(1) };
-    let count = ids.after(0).len() - ids.after(last).len();
+    let count = ids.len() - ids.after(last).count();
     let mut encoded = Vec::new();
     ids.after(0)
         .take(count)

@@ -459,8 +459,13 @@ impl StreamStore for MemoryStore {
         &self.ids
     }
 
-    fn note_id(&mut self, id: &[u8], time_ns: i64) {
+    fn note_id(&mut self, id: &[u8], time_ns: i64) -> Result<(), StoreError> {
         self.ids.insert(id, self.last_seq, self.config.duplicate_window.0, time_ns);
+        Ok(())
+    }
+
+    fn forget_aged_ids(&mut self) {
+        self.ids.forget_aged();
     }
 
     fn adopt_ids(&mut self, ids: Vec<KnownId>) -> Result<(), StoreError> {

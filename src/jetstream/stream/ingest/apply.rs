@@ -101,7 +101,9 @@ impl Turn<'_> {
         if !id.is_empty() {
             ingest.last_id.extend_from_slice(id);
             let window_ns = self.rules.config.duplicate_window.0;
-            self.store.note_id(id, time_ns);
+            if let Err(e) = self.store.note_id(id, time_ns) {
+                self.store_failed(e);
+            }
             self.plan(Task::Ids, time_ns.saturating_add(window_ns));
         }
     }

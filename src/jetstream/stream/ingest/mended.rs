@@ -22,9 +22,9 @@ impl Stream {
             turn.store.mend(messages, turn.now_ns).map(|it| mended = Some(it))
         });
         // This replica has to recognize duplicates once it leads.
-        let ids = messages.iter().filter(|it| it.time_ns > since_ns).filter_map(|it| {
+        let ids = messages.iter().filter_map(|it| {
             let id = Directives::read(it.headers()).msg_id.filter(|id| !id.is_empty())?;
-            Some(KnownId::new(id, it.seq, it.time_ns))
+            Some(KnownId::new(id, it.seq, it.time_ns)).filter(|known| known.counts_since(since_ns))
         });
         let ids = Vec::from_iter(ids);
         if !ids.is_empty() {

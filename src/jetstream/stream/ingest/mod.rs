@@ -271,6 +271,10 @@ impl Stream {
             // Before the room, so that messages that are stored in between are not missed.
             let proposed_by_others = ingest.proposed_held.of_others() as u64;
             let refuses_ids = ingest.ids_held.bytes() > 0 && ingest.ids_held.has_had_its_share();
+            if refuses_ids {
+                // Time would never make room among these.
+                store.get_mut().forget_aged_ids();
+            }
             let refuses_subjects = is_file && ingest.subjects_held.has_had_its_share();
             let (room, bytes_before) =
                 (account.unchecked_room(&self.config.load()), store.get().bytes());

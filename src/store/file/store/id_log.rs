@@ -1,14 +1,15 @@
 //! Keeps the ids within the duplicate window over a restart.
 //!
 //! A start reads them from the records, those of removed messages too. Before a record leaves its
-//! file, its id goes to `ids.log`. A stream whose messages outlast the window never writes one.
+//! file, its id goes to `ids.log`. A stream whose messages outlast the window never writes one,
+//! unless it has lasting ids: those go there when their window ends, since a start reads no older records.
 
 use super::super::{files, id_file, layout};
 use super::disk::{FILE_MODE, gone};
 use super::{FileStore, OpenError};
 use crate::base::fs::OpenMode;
 use crate::base::long_step;
-use crate::store::ids::KnownId;
+use crate::store::ids::{KnownId, LASTING};
 use crate::store::message;
 use crate::store::stream::StoreError;
 
@@ -17,6 +18,9 @@ const LEN_FACTOR: u64 = 4;
 /// and longer than this.
 const LEN_MIN: u64 = 256 << 10;
 
+/// How late a lasting id may be saved after the end of its window, in nanoseconds.
+const LATE_NS: i64 = 60_000_000_000;
+
 /// What `ids.log` holds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct IdLog {
@@ -24,35 +28,45 @@ pub(super) struct IdLog {
     len: u64,
     /// It has the ids up to this sequence.
     last_seq: u64,
+    /// Whether a lasting id is among them.
+    has_lasting: bool,
 }
 
 impl FileStore {
+    /// Notes the id of the last message. The first lasting one is saved at once, so that a start looks for more.
+    pub(super) fn add_id(&mut self, id: &[u8], time_ns: i64) -> Result<(), StoreError> {
+        let seq = self.totals.last_seq;
+        self.ids.insert(id, seq, self.config.duplicate_window.0, time_ns);
+        let is_first = !self.id_log.has_lasting
+            && id.starts_with(LASTING.as_bytes())
+            && KnownId::new(id, seq, time_ns).is_lasting();
+        if is_first { self.writing(|store| store.keep_ids(seq)) } else { Ok(()) }
+    }
+
     /// Saves the ids, if one may be nowhere but in a record up to `seq`.
     pub(super) fn keep_ids(&mut self, seq: u64) -> Result<(), StoreError> {
         if self.ids.after(self.id_log.last_seq).next().is_none_or(|first| first.seq > seq) {
             return Ok(());
         }
-        let needed = (self.ids.after(0).len() * KnownId::LEN) as u64;
+        let needed = (self.ids.len() * KnownId::LEN) as u64;
         if self.id_log.len == 0 || self.id_log.len > LEN_MIN.max(LEN_FACTOR * needed) {
             return self.rewrite_ids();
         }
-        let Some((record, last_seq)) = self.ids_record(self.id_log.last_seq)? else {
-            return Ok(());
-        };
+        let Some((record, id_log)) = self.ids_record(self.id_log)? else { return Ok(()) };
         let mode = OpenMode { write: true, create: true, mode: FILE_MODE, ..OpenMode::default() };
         let file = self.disk.env.fs().open(&self.dir.join(layout::IDS), mode)?;
         file.write_at(&record, self.id_log.len)?;
         file.sync_data()?;
-        self.id_log = IdLog { len: self.id_log.len + record.len() as u64, last_seq };
+        self.id_log = id_log;
         Ok(())
     }
 
     /// Durably replaces the file by the ids that are known now.
     pub(super) fn rewrite_ids(&mut self) -> Result<(), StoreError> {
         let path = self.dir.join(layout::IDS);
-        if let Some((record, last_seq)) = self.ids_record(0)? {
+        if let Some((record, id_log)) = self.ids_record(IdLog::default())? {
             self.replace(&path, &record)?;
-            self.id_log = IdLog { len: record.len() as u64, last_seq };
+            self.id_log = id_log;
         } else if self.id_log.len > 0 {
             gone(self.disk.env.fs().remove_file(&path))?;
             self.disk.env.fs().sync_dir(&self.dir)?;
@@ -61,22 +75,25 @@ impl FileStore {
         Ok(())
     }
 
-    /// The record of the ids after `seq`, and the last of their sequences. A full disk gets none,
+    /// The record of the ids that `log` lacks, and what it holds with that. A full disk gets none,
     /// since removals are what makes room.
-    fn ids_record(&mut self, seq: u64) -> Result<Option<(Vec<u8>, u64)>, StoreError> {
-        let len = self.ids.after(seq).len() * KnownId::LEN;
+    fn ids_record(&mut self, mut log: IdLog) -> Result<Option<(Vec<u8>, IdLog)>, StoreError> {
+        let len = self.ids.after(log.last_seq).count() * KnownId::LEN;
         if len == 0 || !self.disk.env.space().has_room_for(len as u64) {
             return Ok(None);
         }
         // The id of a message that a power cut takes would turn its retry away.
         self.sync_now()?;
         long_step::count(len / long_step::BYTES_PER_UNIT);
-        let (mut body, mut last_seq) = (Vec::with_capacity(len), seq);
-        for known in self.ids.after(seq) {
+        let mut body = Vec::with_capacity(len);
+        for known in self.ids.after(log.last_seq) {
             known.encode(&mut body);
-            last_seq = known.seq;
+            log.last_seq = known.seq;
+            log.has_lasting |= known.is_lasting();
         }
-        Ok(Some((id_file::record(&self.sealed(body)), last_seq)))
+        let record = id_file::record(&self.sealed(body));
+        log.len += record.len() as u64;
+        Ok(Some((record, log)))
     }
 
     /// Forgets the ids after `seq`, before these sequences are used again.
@@ -88,8 +105,9 @@ impl FileStore {
     /// See [`crate::store::stream::StreamStore::expire_ids`].
     pub(super) fn expire_ids_at(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
         let next = self.ids.forget(self.config.duplicate_window.0, now_ns);
-        if next.is_none() {
-            self.rewrite_ids()?;
+        match self.ids.is_empty() {
+            true => self.rewrite_ids()?,
+            false => self.keep_ids(self.ids.last_aged_seq())?,
         }
         Ok(next)
     }
@@ -99,12 +117,19 @@ impl FileStore {
         let (mut found, is_sound) = self.read_id_log()?;
         let (saved, last_seq) = (self.id_log.last_seq, self.totals.last_seq);
         let since_ns = now_ns.saturating_sub(self.config.duplicate_window.0);
+        let read_since_ns = match self.id_log.has_lasting {
+            true => {
+                let unsaved_ns = self.config.duplicate_window.0.saturating_add(LATE_NS);
+                since_ns.min(self.totals.last_ns.saturating_sub(unsaved_ns))
+            }
+            false => since_ns,
+        };
         let mut has_unplaced = false;
-        let is_recent = self.config.duplicate_window.0 > 0 && self.totals.last_ns > since_ns;
+        let is_recent = self.config.duplicate_window.0 > 0 && self.totals.last_ns > read_since_ns;
         let count = if is_recent { self.blocks.len() } else { 0 };
         for (at, block) in self.blocks.iter_mut().enumerate().take(count) {
             // An empty block loses its sequences and times on restart, so it is always read.
-            if block.messages > 0 && (block.last.0 <= saved || block.last.1 <= since_ns) {
+            if block.messages > 0 && (block.last.0 <= saved || block.last.1 <= read_since_ns) {
                 continue;
             }
             let before = found.len();
@@ -120,7 +145,7 @@ impl FileStore {
                 block.release(&mut self.disk);
             }
         }
-        let counts = |known: &KnownId| known.time_ns > since_ns && known.seq <= last_seq;
+        let counts = |known: &KnownId| known.counts_since(since_ns) && known.seq <= last_seq;
         self.ids.merge(found.into_iter().filter(counts));
         if !is_sound || saved > last_seq || has_unplaced {
             self.rewrite_ids()?;
@@ -135,7 +160,8 @@ impl FileStore {
         let (ids, is_sound) = id_file::read(&file, self.key.as_ref());
         let found: Vec<_> = KnownId::decode_all(&ids).collect();
         let last_seq = found.last().map_or(0, |known| known.seq);
-        self.id_log = IdLog { len: file.len() as u64, last_seq };
+        let has_lasting = found.iter().any(KnownId::is_lasting);
+        self.id_log = IdLog { len: file.len() as u64, last_seq, has_lasting };
         Ok((found, is_sound))
     }
 }

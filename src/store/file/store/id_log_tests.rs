@@ -40,13 +40,15 @@ impl Rig {
     }
 
     fn publish(&mut self, ids: impl IntoIterator<Item = u64>) {
-        for id in ids.into_iter().map(|id| id.to_string()) {
-            let headers = format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n").into_bytes();
-            let new = NewMessage { subject: b"a", headers: &headers, ..NewMessage::default() };
-            self.store.store(new, NOW_NS).unwrap();
-            self.store.note_id(id.as_bytes(), NOW_NS);
-        }
+        ids.into_iter().for_each(|id| self.store_at(&id.to_string(), NOW_NS));
         self.store.flush().unwrap();
+    }
+
+    fn store_at(&mut self, id: &str, now_ns: i64) {
+        let headers = format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n").into_bytes();
+        let new = NewMessage { subject: b"a", headers: &headers, ..NewMessage::default() };
+        self.store.store(new, now_ns).unwrap();
+        self.store.note_id(id.as_bytes(), now_ns).unwrap();
     }
 
     fn cut_power(&mut self, seed: u64) {
@@ -91,6 +93,28 @@ fn ids_outlast_every_kind_of_removal() {
             assert!(!rig.has_log());
         }
     }
+}
+
+#[test]
+fn lasting_ids_outlast_a_long_outage_also_far_from_the_last_block() {
+    let mut rig = Rig::new(StreamConfig::default(), false);
+    let mut now_ns = NOW_NS - 1000 * WINDOW_NS;
+    let lasting = |slot: u64| format!("q2/{slot}/1");
+    for slot in 0..3 {
+        now_ns += 100 * WINDOW_NS;
+        rig.store.expire_ids(now_ns).unwrap();
+        for id in [lasting(slot)].into_iter().chain((1..=COUNT).map(|id| id.to_string())) {
+            rig.store_at(&id, now_ns);
+        }
+    }
+    rig.store.sync().unwrap();
+    rig.cut_power(1);
+    rig.store.expire_ids(NOW_NS).unwrap();
+    rig.cut_power(2);
+    let seqs =
+        [0, 1, 2].map(|slot| rig.store.ids().get(lasting(slot).as_bytes(), WINDOW_NS, NOW_NS));
+    assert_eq!(seqs, [1, COUNT + 2, 2 * COUNT + 3].map(Some));
+    assert!(rig.known().is_empty());
 }
 
 #[test]
