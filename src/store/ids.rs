@@ -114,6 +114,7 @@ pub struct Ids {
     latest: HashTable<Place>,
     /// They come before all entries.
     aged: Option<Box<Aged>>,
+    last_lasting_seq: u64,
 }
 
 /// Holds its own hash, so that a growing table need not look at the entries.
@@ -159,6 +160,11 @@ impl Ids {
         self.len() == 0
     }
 
+    /// The sequence of the last lasting id, or 0.
+    pub fn last_lasting_seq(&self) -> u64 {
+        self.last_lasting_seq
+    }
+
     /// The sequence of the last lasting id whose window has ended, or 0.
     pub fn last_aged_seq(&self) -> u64 {
         self.aged.as_ref().and_then(|aged| aged.by_seq.last_key_value()).map_or(0, |(seq, _)| *seq)
@@ -178,6 +184,9 @@ impl Ids {
     }
 
     fn push(&mut self, new: KnownId) {
+        if new.is_lasting() {
+            self.last_lasting_seq = new.seq;
+        }
         let Self { hasher, entries, gone, latest, .. } = self;
         let (number, hash) =
             (gone.wrapping_add(entries.len() as u32), hasher.hash_one(new.digest) as u32);

@@ -534,7 +534,7 @@ pub trait StreamStore: Send {
     /// The message ids within the duplicate window, those of removed messages too.
     fn ids(&self) -> &Ids;
     /// Notes the id of the last sequence.
-    fn note_id(&mut self, id: &[u8], time_ns: i64) -> Result<(), StoreError>;
+    fn note_id(&mut self, id: &[u8], time_ns: i64);
     /// See [`Ids::forget_aged`].
     fn forget_aged_ids(&mut self);
     /// Adds the ids that another copy of the stream knows.

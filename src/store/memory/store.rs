@@ -459,9 +459,8 @@ impl StreamStore for MemoryStore {
         &self.ids
     }
 
-    fn note_id(&mut self, id: &[u8], time_ns: i64) -> Result<(), StoreError> {
+    fn note_id(&mut self, id: &[u8], time_ns: i64) {
         self.ids.insert(id, self.last_seq, self.config.duplicate_window.0, time_ns);
-        Ok(())
     }
 
     fn forget_aged_ids(&mut self) {

@@ -6,6 +6,7 @@ use super::timers::Task;
 use crate::broker::Post;
 use crate::jetstream::stream::retention;
 use crate::model::{RetentionPolicy, StorageType, Time};
+use crate::store::ids::LASTING;
 use crate::store::message;
 use crate::store::stream::{Filter, StoreError};
 use crate::wire::mqtt::copies;
@@ -101,10 +102,10 @@ impl Turn<'_> {
         if !id.is_empty() {
             ingest.last_id.extend_from_slice(id);
             let window_ns = self.rules.config.duplicate_window.0;
-            if let Err(e) = self.store.note_id(id, time_ns) {
-                self.store_failed(e);
-            }
-            self.plan(Task::Ids, time_ns.saturating_add(window_ns));
+            self.store.note_id(id, time_ns);
+            // A store in files has to save its first lasting id soon.
+            let wait_ns = if id.starts_with(LASTING.as_bytes()) { 0 } else { window_ns };
+            self.plan(Task::Ids, time_ns.saturating_add(wait_ns));
         }
     }
 

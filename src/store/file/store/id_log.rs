@@ -3,13 +3,14 @@
 //! A start reads them from the records, those of removed messages too. Before a record leaves its
 //! file, its id goes to `ids.log`. A stream whose messages outlast the window never writes one,
 //! unless it has lasting ids: those go there when their window ends, since a start reads no older records.
+//! The first one goes there at once, which tells a start to look for them.
 
 use super::super::{files, id_file, layout};
 use super::disk::{FILE_MODE, gone};
 use super::{FileStore, OpenError};
 use crate::base::fs::OpenMode;
 use crate::base::long_step;
-use crate::store::ids::{KnownId, LASTING};
+use crate::store::ids::KnownId;
 use crate::store::message;
 use crate::store::stream::StoreError;
 
@@ -18,8 +19,8 @@ const LEN_FACTOR: u64 = 4;
 /// and longer than this.
 const LEN_MIN: u64 = 256 << 10;
 
-/// How late a lasting id may be saved after the end of its window, in nanoseconds.
-const LATE_NS: i64 = 60_000_000_000;
+/// How long after it is due a lasting id may still be unsaved, in nanoseconds.
+const LATE_NS: i64 = 10_000_000_000;
 
 /// What `ids.log` holds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,16 +34,6 @@ pub(super) struct IdLog {
 }
 
 impl FileStore {
-    /// Notes the id of the last message. The first lasting one is saved at once, so that a start looks for more.
-    pub(super) fn add_id(&mut self, id: &[u8], time_ns: i64) -> Result<(), StoreError> {
-        let seq = self.totals.last_seq;
-        self.ids.insert(id, seq, self.config.duplicate_window.0, time_ns);
-        let is_first = !self.id_log.has_lasting
-            && id.starts_with(LASTING.as_bytes())
-            && KnownId::new(id, seq, time_ns).is_lasting();
-        if is_first { self.writing(|store| store.keep_ids(seq)) } else { Ok(()) }
-    }
-
     /// Saves the ids, if one may be nowhere but in a record up to `seq`.
     pub(super) fn keep_ids(&mut self, seq: u64) -> Result<(), StoreError> {
         if self.ids.after(self.id_log.last_seq).next().is_none_or(|first| first.seq > seq) {
@@ -105,9 +96,12 @@ impl FileStore {
     /// See [`crate::store::stream::StreamStore::expire_ids`].
     pub(super) fn expire_ids_at(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
         let next = self.ids.forget(self.config.duplicate_window.0, now_ns);
-        match self.ids.is_empty() {
-            true => self.rewrite_ids()?,
-            false => self.keep_ids(self.ids.last_aged_seq())?,
+        if self.ids.is_empty() {
+            self.rewrite_ids()?;
+        } else if self.id_log.has_lasting {
+            self.keep_ids(self.ids.last_aged_seq())?;
+        } else {
+            self.keep_ids(self.ids.last_lasting_seq())?;
         }
         Ok(next)
     }
@@ -117,13 +111,13 @@ impl FileStore {
         let (mut found, is_sound) = self.read_id_log()?;
         let (saved, last_seq) = (self.id_log.last_seq, self.totals.last_seq);
         let since_ns = now_ns.saturating_sub(self.config.duplicate_window.0);
-        let read_since_ns = match self.id_log.has_lasting {
-            true => {
-                let unsaved_ns = self.config.duplicate_window.0.saturating_add(LATE_NS);
-                since_ns.min(self.totals.last_ns.saturating_sub(unsaved_ns))
-            }
-            false => since_ns,
+        // How long before the last message a lasting id can be that the file lacks.
+        let unsaved_ns = match self.id_log.has_lasting {
+            true => Some(self.config.duplicate_window.0.saturating_add(LATE_NS)),
+            false => (!self.has_trusted_index).then_some(LATE_NS),
         };
+        let read_since_ns =
+            unsaved_ns.map_or(since_ns, |ns| since_ns.min(self.totals.last_ns.saturating_sub(ns)));
         let mut has_unplaced = false;
         let is_recent = self.config.duplicate_window.0 > 0 && self.totals.last_ns > read_since_ns;
         let count = if is_recent { self.blocks.len() } else { 0 };

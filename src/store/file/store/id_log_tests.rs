@@ -48,7 +48,7 @@ impl Rig {
         let headers = format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n").into_bytes();
         let new = NewMessage { subject: b"a", headers: &headers, ..NewMessage::default() };
         self.store.store(new, now_ns).unwrap();
-        self.store.note_id(id.as_bytes(), now_ns).unwrap();
+        self.store.note_id(id.as_bytes(), now_ns);
     }
 
     fn cut_power(&mut self, seed: u64) {
@@ -108,6 +108,7 @@ fn lasting_ids_outlast_a_long_outage_also_far_from_the_last_block() {
         }
     }
     rig.store.sync().unwrap();
+    assert!(rig.has_log());
     rig.cut_power(1);
     rig.store.expire_ids(NOW_NS).unwrap();
     rig.cut_power(2);
@@ -115,6 +116,15 @@ fn lasting_ids_outlast_a_long_outage_also_far_from_the_last_block() {
         [0, 1, 2].map(|slot| rig.store.ids().get(lasting(slot).as_bytes(), WINDOW_NS, NOW_NS));
     assert_eq!(seqs, [1, COUNT + 2, 2 * COUNT + 3].map(Some));
     assert!(rig.known().is_empty());
+}
+
+#[test]
+fn the_first_lasting_id_outlasts_a_crash_that_follows_at_once() {
+    let mut rig = Rig::new(StreamConfig::default(), false);
+    rig.store_at("q2/a/1", NOW_NS - 1000 * WINDOW_NS);
+    rig.store.sync().unwrap();
+    rig.cut_power(1);
+    assert_eq!(rig.store.ids().get(b"q2/a/1", WINDOW_NS, NOW_NS), Some(1));
 }
 
 #[test]

@@ -490,8 +490,8 @@ impl StreamStore for FileStore {
         &self.ids
     }
 
-    fn note_id(&mut self, id: &[u8], time_ns: i64) -> Result<(), StoreError> {
-        self.add_id(id, time_ns)
+    fn note_id(&mut self, id: &[u8], time_ns: i64) {
+        self.ids.insert(id, self.totals.last_seq, self.config.duplicate_window.0, time_ns);
     }
 
     fn forget_aged_ids(&mut self) {
