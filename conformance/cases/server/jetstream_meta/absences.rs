@@ -111,7 +111,9 @@ async fn evacuated_and_disabled(cx: Cx) {
             .unwrap()
             .iter()
             .filter(|route| route["remote_name"] == named(2));
-        routes.map(Value::to_string).any(|route| route.contains("$NRG.") || route.contains("$JSC."))
+        // The deviation `hold-subject`.
+        let mut subjects = routes.map(|route| route.to_string().replace("$JSC.HOLD.", ""));
+        subjects.any(|route| route.contains("$NRG.") || route.contains("$JSC."))
     };
     assert!(listens(servers.server(0)).await);
     servers.without_jetstream(2);

@@ -290,10 +290,9 @@ async fn a_chain_below_a_supercluster(cx: Cx) {
             places.iter().zip(got).for_each(|(at, count)| by_cluster[at / 2] += count);
         }
         let [_, west, middle, bottom] = by_cluster;
-        assert!(
-            if round < 3 { middle == 200 } else { west > 0 && bottom > 0 },
-            "{places:?}: {by_cluster:?}"
-        );
+        // The deviation `leaf-cluster-queues`.
+        let is_shared = if cx.on_upstream() { west > 0 && bottom > 0 } else { bottom == 200 };
+        assert!(if round < 3 { middle == 200 } else { is_shared }, "{places:?}: {by_cluster:?}");
     }
 }
 
