@@ -12,6 +12,8 @@
 #[doc(hidden)]
 pub mod auth;
 #[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod base;
 #[doc(hidden)]
 pub mod broker;

@@ -1,4 +1,4 @@
-//! Requests to web servers: account resolvers, identity providers, OCSP responders, the health check. hyper speaks HTTP;
+//! Requests to web servers: account resolvers, identity providers, OCSP responders, S3, the health check. hyper speaks HTTP;
 //! this module connects, and follows redirects.
 
 mod proxy;
@@ -31,8 +31,14 @@ pub struct Request<'a> {
     pub url: &'a Url,
     /// A suffix to append to the URL's path.
     pub more_path: &'a str,
-    /// `Content-Type` and body of a `POST`; `None` makes a `GET`.
+    /// `Content-Type` and body. It makes a `POST` of a `GET`.
     pub body: Option<(&'a str, &'a [u8])>,
+    /// The method of a request that is meant for this URL alone, and so follows no redirect.
+    pub method: Option<&'a Method>,
+    /// A further header.
+    pub header: Option<(&'a str, &'a str)>,
+    /// What the options of TLS give, if the caller has loaded them for many requests.
+    pub tls: Option<&'a ClientTls>,
     /// The `Authorization` header instead of the URL's credentials. No other server gets it.
     pub authorization: Option<&'a str>,
     /// Whether `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` apply.
@@ -50,6 +56,9 @@ impl<'a> Request<'a> {
             url,
             more_path: "",
             body: None,
+            method: None,
+            header: None,
+            tls: None,
             authorization: None,
             by_proxy: false,
             needs_tls: false,
@@ -135,6 +144,7 @@ pub async fn send(
         request.allows(&target)?;
         let response = Box::pin(ask(env, &target, &request, tls)).await?;
         let location = match (response.status.as_u16(), &response.location) {
+            _ if request.method.is_some() => return Ok(response),
             (301..=303, Some(location)) => {
                 request.body = None;
                 location
@@ -166,11 +176,15 @@ async fn ask(
     if let Some(value) = request.authorization.map(str::to_owned).or_else(|| target.basic()) {
         head = head.header(AUTHORIZATION, value);
     }
+    if let Some((name, value)) = request.header {
+        head = head.header(name, value);
+    }
+    let tls = (tls, request.tls);
     let mut transport = match &proxy {
         None => connect(env, target, tls).await?,
         Some(proxy) => {
             let failed = |e: WebError| WebError::Proxy(proxy.origin(), e.to_string());
-            let transport = connect(env, proxy, &TlsOptions::default()).await.map_err(failed)?;
+            let transport = connect(env, proxy, (&TlsOptions::default(), None)).await.map_err(failed)?;
             if target.is_secure {
                 let tunnel = tunnel(transport, proxy, target).await.map_err(failed)?;
                 secure(env, tunnel, target, tls).await?
@@ -185,10 +199,16 @@ async fn ask(
         head = head.method(Method::POST).header(CONTENT_TYPE, content_type);
         body = Bytes::copy_from_slice(content);
     }
+    if let Some(method) = request.method {
+        head = head.method(method);
+    }
     exchange(&mut transport, head, body, request.response_max).await
 }
 
-async fn connect(env: &Env, target: &Target, tls: &TlsOptions) -> Result<Transport, WebError> {
+/// The options of TLS, and what they give if they are loaded.
+type Tls<'a> = (&'a TlsOptions, Option<&'a ClientTls>);
+
+async fn connect(env: &Env, target: &Target, tls: Tls<'_>) -> Result<Transport, WebError> {
     let stream = env.net().connect(&target.host, target.port).await?;
     let plain = Transport { stream, tls: None };
     if target.is_secure { secure(env, plain, target, tls).await } else { Ok(plain) }
@@ -199,9 +219,10 @@ async fn secure(
     env: &Env,
     plain: Transport,
     target: &Target,
-    tls: &TlsOptions,
+    (options, loaded): Tls<'_>,
 ) -> Result<Transport, WebError> {
-    let tls = ClientTls::load(env, tls).map_err(io::Error::other)?;
+    let tls = loaded.cloned().map_or_else(|| ClientTls::load(env, options), Ok);
+    let tls = tls.map_err(io::Error::other)?;
     let session = TlsSession::connect(tls, &target.host)?;
     session.handshake(&plain.stream).await.map_err(io::Error::other)?;
     Ok(Transport { tls: Some(session), ..plain })

@@ -10,7 +10,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (1, &["wire", "ds", "model"]),
     (2, &["conf", "config", "auth", "tls", "logging"]),
     (3, &["store", "raft", "web"]),
-    (4, &["broker"]),
+    (4, &["broker", "backup"]),
     (5, &["conn", "jetstream", "operator", "ocsp"]),
     (6, &["system", "monitor", "mqtt"]),
     (7, &["server", "cli"]),
@@ -36,7 +36,7 @@ const GRANTED: &[(&str, &str)] = &[
 ];
 
 /// The rooms of `src/jetstream`; a room imports only from those before it.
-const ROOMS: &[&str] = &["common", "plan", "group", "stream", "consumer", "assets", "meta", "api"];
+const ROOMS: &[&str] = &["common", "plan", "group", "stream", "consumer", "assets", "meta", "api", "backup"];
 
 /// Where, from the broker up, the kind of a connection may decide: the folders of the roles, and
 /// the fan-out, which frames a message for each.

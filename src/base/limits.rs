@@ -527,3 +527,6 @@ pub const SMALL_OUTPUT: usize = 64 << 10;
 
 /// How often the files of `tls` blocks are checked, unless `tls_watch` says otherwise.
 pub const TLS_WATCH: Duration = Duration::from_secs(10);
+
+/// The most bytes of an object of a backup, also once it is decompressed. A segment has 8 MiB, and one more message.
+pub const BACKUP_OBJECT_MAX: usize = 1 << 30;

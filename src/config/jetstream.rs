@@ -1,6 +1,7 @@
 //! The `jetstream {}` block.
 
 use super::Secret;
+use super::backup::{self, BackupOptions};
 use super::go::{Plain, parse_int, quote};
 use super::options::{Options, default_to};
 use super::read::{ConfigError, Cx, Item, SWITCH, entries};
@@ -82,6 +83,8 @@ pub struct JetStreamOptions {
     pub failover_timeout: Duration,
     /// Whether leaders are spread over the servers; `None` if only where no client notices.
     pub balance_leaders: Option<bool>,
+    /// Where and how streams are backed up.
+    pub backup: Option<BackupOptions>,
     /// Default domain by account (`default_js_domain`).
     pub account_default_domain: BTreeMap<String, String>,
 }
@@ -176,6 +179,7 @@ impl Default for JetStreamOptions {
             sync_always: true,
             failover_timeout: Duration::from_millis(1250),
             balance_leaders: None,
+            backup: None,
             account_default_domain: BTreeMap::new(),
         }
     }
@@ -279,6 +283,7 @@ fn field<'a>(
         Some(Key::RaftLog) => check_raft_log(entry)?,
         Some(Key::FailoverTimeout) => js.failover_timeout = failover_timeout(entry)?,
         Some(Key::BalanceLeaders) => js.balance_leaders = balance_leaders(entry)?,
+        Some(Key::Backup) => js.backup = Some(backup::parse(entry, cx)?),
         Some(Key::ExtensionHint) => js.ext_hint = typed.text()?,
         Some(Key::Limits) => js.limits = limits(entry, block, cx)?,
         Some(Key::Tpm) => tpm(entry, block, js, cx)?,

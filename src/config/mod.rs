@@ -6,6 +6,7 @@
 
 pub mod accounts;
 mod authorization;
+pub mod backup;
 mod cautions;
 pub mod cluster;
 pub mod console;

@@ -358,6 +358,10 @@ impl Options {
     }
 
     fn check_jetstream(&self) -> Result<(), String> {
+        let backup = self.jetstream.backup.as_ref();
+        if !self.jetstream.key.is_empty() && backup.is_some_and(|backup| backup.key.is_empty()) {
+            return Err("jetstream's store is encrypted, so its backup needs a key, too".to_owned());
+        }
         for (account, domain) in &self.jetstream.account_default_domain {
             let name = quote(account);
             if self.operator.operators.is_empty() {

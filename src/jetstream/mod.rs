@@ -13,6 +13,7 @@
 //! | [`assets`] | opening, changing and removing streams and consumers |
 //! | [`meta`] | the meta group, which assigns streams and consumers to servers |
 //! | [`api`] | requests to `$JS.API.`, a table of handlers |
+//! | [`backup`] | when streams are backed up, and restoring them from there |
 //!
 //! A [`stream::Stream`] receives a message like any subscriber, on the publisher's thread
 //! ([`crate::broker::Service`]), and stores and acks it there. Waiting consumers deliver it after
@@ -36,6 +37,7 @@
 
 pub mod api;
 pub mod assets;
+pub mod backup;
 pub mod common;
 pub mod consumer;
 pub mod group;
@@ -64,6 +66,7 @@ use errors::ApiError;
 use meta::Cluster;
 use reservations::Capacity;
 use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// JetStream of a server.
 #[derive(Debug)]
@@ -73,6 +76,8 @@ pub struct JetStream {
     /// Accounts without JetStream.
     disabled: Mutex<SortedMap<String, Arc<DisabledAccount>>>,
     cluster: Mutex<Option<Arc<ClusterApi>>>,
+    /// Is notified when a reload has replaced the options.
+    pub reloaded: Notify,
 }
 
 impl JetStream {
@@ -80,7 +85,7 @@ impl JetStream {
     pub fn new(ctx: Arc<Context>) -> Self {
         let accounts = EnabledAccounts::new(&ctx);
         let disabled = Mutex::new(Rank::JetStream, SortedMap::new());
-        Self { ctx, accounts, disabled, cluster: Mutex::new(Rank::Leaf, None) }
+        Self { ctx, accounts, disabled, cluster: Mutex::new(Rank::Leaf, None), reloaded: Notify::new() }
     }
 
     /// The shared state.
@@ -247,6 +252,11 @@ impl JetStream {
             self.ctx.tasks.spawn_abortable(self.ctx.clone().tend_log(|| ()));
         }
         assets::reopen::run(self.accounts.clone(), assets).await;
+    }
+
+    /// Makes backups while the options ask for them. Returns when JetStream's tasks are cancelled.
+    pub async fn run_backups(&self, resolver: Option<Arc<dyn backup::Resolver>>) {
+        backup::run(&self.accounts, resolver, &self.reloaded).await;
     }
 
     /// Joins a cluster. Call this before enabling accounts. Blocks.

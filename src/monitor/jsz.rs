@@ -10,7 +10,7 @@ use crate::base::json::is_zero;
 use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::stream::sourcing::SourceInfo;
-use crate::jetstream::stream::{Stream, StreamExtInfo, StreamInfo};
+use crate::jetstream::stream::{BackupStatus, Stream, StreamExtInfo, StreamInfo};
 use crate::jetstream::{JetStream, JsAccount};
 use crate::model::{StreamConfig, StreamState, Time as Created};
 use serde::Serialize;
@@ -92,6 +92,8 @@ struct StreamDetail {
     consumer_raft_groups: Vec<ConsumerGroup>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ext: Option<StreamExtInfo>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<BackupStatus>,
 }
 
 #[derive(Debug, Serialize)]
@@ -281,7 +283,7 @@ fn stream_detail(
     consumers: &[Arc<Consumer>],
     wanted: &Wanted<'_>,
 ) -> StreamDetail {
-    let StreamInfo { config, created, state, mirror, sources, cluster, ext, .. } =
+    let StreamInfo { config, created, state, mirror, sources, cluster, ext, backup, .. } =
         stream.info_with(stream.recent_state());
     let (mut direct, mut others) = (Vec::new(), Vec::new());
     // A standalone server leads all its streams.
@@ -319,5 +321,6 @@ fn stream_detail(
         },
         consumer_raft_groups: groups,
         ext,
+        backup,
     }
 }

@@ -289,7 +289,8 @@ impl Operator {
     }
 
     /// The directory of a full or cache resolver.
-    fn directory(&self) -> Option<Arc<Directory>> {
+    /// The directory of a full or cache resolver.
+    pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
         self.resolver.load_full().and_then(|resolver| resolver.directory().cloned())
     }
 

@@ -24,6 +24,13 @@ pub fn run_in(env: Env, args: &[String]) -> ExitCode {
         return ExitCode::from(super::store_cli::run(&env, rest, &mut input, &mut out));
     }
     if let Some((verb, rest)) = args.split_first()
+        && verb == "backup"
+    {
+        let command = Box::pin(super::backup_cli::run(&env, rest));
+        let status = crate::base::tasks::runtime(&env).map(|runtime| runtime.block_on(command));
+        return status.map_or_else(|e| fail(&env, &e), ExitCode::from);
+    }
+    if let Some((verb, rest)) = args.split_first()
         && verb == "healthz"
     {
         return print_answer(&env, super::health::run(&env, rest));

@@ -210,6 +210,8 @@ impl Server {
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
         let upkeep = jetstream.clone();
         tasks.spawn_abortable(async move { upkeep.run_upkeep().await });
+        let (backups, resolver) = (jetstream.clone(), self.resolver_for_backups());
+        tasks.spawn(async move { backups.run_backups(resolver).await });
         tasks.spawn_abortable(self.clone().release_idle_cache());
         tasks.spawn_abortable(self.clone().watch_space(context.clone()));
         tasks.spawn_abortable(reclaim_while_tight(jetstream.clone()));
@@ -429,6 +431,7 @@ impl Server {
             max_store: or(options.jetstream.max_store, before.max_store),
             ..options.jetstream.clone()
         }));
+        jetstream.reloaded.notify_one();
         budget_memory(ctx, &options.jetstream);
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             ctx.max_payload.store(max_payload, Ordering::Relaxed);

@@ -3,6 +3,8 @@
 //! ```text
 //! accounts.rs   mappings, exports and imports of accounts
 //! cli.rs        the command line program
+//! args.rs       the arguments of its subcommands
+//! backup_cli.rs `nats-server backup`
 //! check.rs      what a start and `-t` refuse
 //! start.rs      from options to a running server
 //! listeners.rs  opening listeners, accepting clients
@@ -25,6 +27,8 @@
 //! ```
 
 mod accounts;
+mod args;
+mod backup_cli;
 mod certificates;
 mod check;
 pub mod cli;

@@ -3,12 +3,15 @@
 use super::accounts::account_mappings;
 use super::{Inner, Server, StartError, store_dir};
 use crate::auth::nkey::{Kind, PublicKey};
-use crate::base::long_step;
+use crate::base::blocking_task::BoxFuture;
+use crate::base::{Env, long_step};
 use crate::base::sorted::SortedSet;
 use crate::config::accounts::AccountOptions;
 use crate::config::options::Options;
+use crate::jetstream::backup::Resolver;
 use crate::model::Time;
-use crate::operator::Host;
+use crate::operator::resolver::directory::Directory;
+use crate::operator::{Host, Operator};
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -29,6 +32,11 @@ impl Server {
         let resolver = operator.clone();
         self.0.listeners.spawn_abortable(async move { resolver.run_resolver().await });
         Ok(())
+    }
+
+    /// What backups need of operator mode.
+    pub(super) fn resolver_for_backups(&self) -> Option<Arc<dyn Resolver>> {
+        Some(Arc::new(Jwts { env: self.0.env.clone(), operator: self.0.ctx.operator.clone()? }))
     }
 
     /// Logs the trusted operators.
@@ -114,6 +122,37 @@ impl Server {
             let known = changed.iter().filter_map(|name| ctx.accounts.get(name));
             known.for_each(|account| system.meet(&account));
         }
+    }
+}
+
+/// The JWTs of a full resolver. The other kinds of resolvers have their originals elsewhere.
+struct Jwts {
+    env: Env,
+    operator: Arc<Operator>,
+}
+
+impl Jwts {
+    fn directory(&self) -> Option<Arc<Directory>> {
+        self.operator.directory().filter(|directory| directory.options().full)
+    }
+}
+
+impl Resolver for Jwts {
+    fn digest(&self) -> Option<[u8; 32]> {
+        self.directory().map(|directory| directory.hash())
+    }
+
+    fn jwts(&self) -> Vec<(String, String)> {
+        self.directory().map(|directory| directory.all(&self.env)).unwrap_or_default()
+    }
+
+    fn lacks(&self, account: &str) -> bool {
+        let lacks = |it: Arc<Directory>| it.load(&self.env, account).is_err() && !it.is_deleted(&self.env, account);
+        self.directory().is_some_and(lacks)
+    }
+
+    fn load(self: Arc<Self>, account: String) -> BoxFuture {
+        Box::pin(async move { drop(self.operator.account(&account).await) })
     }
 }
 

@@ -47,6 +47,21 @@ impl Entry {
     }
 }
 
+/// A message of a stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Message<'a> {
+    /// Its sequence, above all previous ones.
+    pub seq: u64,
+    /// Nanoseconds since the Unix epoch.
+    pub time_ns: i64,
+    /// Its subject.
+    pub subject: &'a [u8],
+    /// The header block, or empty.
+    pub headers: &'a [u8],
+    /// The payload.
+    pub payload: &'a [u8],
+}
+
 /// What can go wrong with an archive.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
@@ -75,6 +90,8 @@ pub enum ArchiveError {
 pub struct Writer<W> {
     to: W,
     begun: bool,
+    /// A buffer for the headers of entries.
+    head: Vec<u8>,
     /// Bytes that are still missing from the current entry.
     missing: u64,
 }
@@ -82,7 +99,25 @@ pub struct Writer<W> {
 impl<W: Write> Writer<W> {
     /// Creates an archive that is written to `to`. Nothing is written before the first entry.
     pub fn new(to: W) -> Self {
-        Self { to, begun: false, missing: 0 }
+        Self { to, begun: false, head: Vec::new(), missing: 0 }
+    }
+
+    /// Writes entries that follow others, and so have no [`MAGIC`] before them.
+    pub fn continued(to: W) -> Self {
+        Self { begun: true, ..Self::new(to) }
+    }
+
+    /// Writes the entry of a message.
+    ///
+    /// # Errors
+    /// If the previous entry is incomplete, or writing fails.
+    pub fn message(&mut self, message: &Message<'_>) -> Result<(), ArchiveError> {
+        let Message { seq: sequence, time_ns: timestamp, subject, headers, payload } = *message;
+        let (header_size, payload_size) = (headers.len() as u64, payload.len() as u64);
+        let entry = Entry { name: Vec::new(), timestamp, sequence, header_size, payload_size };
+        self.begin(subject, &entry)?;
+        self.write(headers)?;
+        self.write(payload)
     }
 
     /// Begins an entry.
@@ -90,19 +125,24 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the previous entry is incomplete, this one's size is out of range, or writing fails.
     pub fn entry(&mut self, entry: &Entry) -> Result<(), ArchiveError> {
+        self.begin(&entry.name, entry)
+    }
+
+    fn begin(&mut self, name: &[u8], entry: &Entry) -> Result<(), ArchiveError> {
         let size = entry.size().ok_or(ArchiveError::Size)?;
         self.complete()?;
-        let mut head = Vec::with_capacity(64 + entry.name.len());
+        let head = &mut self.head;
+        head.clear();
         if !self.begun {
             head.extend_from_slice(&MAGIC);
         }
-        put_uvarint(&mut head, entry.name.len() as u64);
-        put_varint(&mut head, entry.timestamp);
-        put_uvarint(&mut head, entry.sequence);
-        put_uvarint(&mut head, entry.header_size);
-        put_uvarint(&mut head, entry.payload_size);
-        head.extend_from_slice(&entry.name);
-        self.to.write_all(&head)?;
+        put_uvarint(head, name.len() as u64);
+        put_varint(head, entry.timestamp);
+        put_uvarint(head, entry.sequence);
+        put_uvarint(head, entry.header_size);
+        put_uvarint(head, entry.payload_size);
+        head.extend_from_slice(name);
+        self.to.write_all(head)?;
         (self.begun, self.missing) = (true, size);
         Ok(())
     }
@@ -169,6 +209,11 @@ impl<R: BufRead> Reader<R> {
     /// Reads the archive in `from`.
     pub fn new(from: R) -> Self {
         Self { from, state: State::Start, unread: 0 }
+    }
+
+    /// Reads what [`Writer::continued`] has written.
+    pub fn continued(from: R) -> Self {
+        Self { from, state: State::Entries, unread: 0 }
     }
 
     /// Skips the rest of the current entry and returns the next one; `None` at the end. Input

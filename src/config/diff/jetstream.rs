@@ -38,6 +38,7 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
         sync_always,
         failover_timeout,
         balance_leaders,
+        backup,
         account_default_domain,
     } = new;
     let stays = old.enabled && *enabled;
@@ -95,6 +96,9 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
     if old.balance_leaders != *balance_leaders {
         let value = balance_leaders.map_or("auto".to_owned(), |on| on.to_string());
         lines.push(format!("Reloaded: JetStream balance_leaders = {value}"));
+    }
+    if old.backup != *backup {
+        lines.push("Reloaded: JetStream backup".to_owned());
     }
     fixed("JsAccDefaultDomain")(&old.account_default_domain, account_default_domain)?;
     // These changes matter only if JetStream stays enabled; removing the block disables it.

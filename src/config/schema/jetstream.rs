@@ -23,6 +23,8 @@ keys! {
         FailoverTimeout("failover_timeout"): Seconds, default "`\"1.25s\"`", reloads Yes, OnlyHere;
         /// [spread leaders](clusters.md#balanced-leaders) over the servers: `true`, `false` or `auto`
         BalanceLeaders("balance_leaders"): String, default "`auto`", reloads Yes, OnlyHere;
+        /// [back up all streams](backups.md), to a folder or to S3
+        Backup("backup"): Block(Backup), reloads Yes, OnlyHere;
         /// a name that tells this JetStream from others across leaf nodes
         Domain("domain"): String, reloads No;
         /// whether a leaf node joins its hub's JetStream: `will_extend` or `no_extend`
@@ -59,6 +61,28 @@ keys! {
         MetaCompactSize("meta_compact_size"): Size, default "`8MB` if neither is set", reloads Yes;
         /// changes of streams and consumers wait for that snapshot
         MetaCompactSync("meta_compact_sync"): Bool, default "`false`", reloads Yes;
+    }
+
+    /// `backup {}` in `jetstream`.
+    enum Backup in "backup" {
+        /// `"s3://bucket/prefix"`, or the path of a folder that all servers share
+        Url("url"): String, reloads Yes;
+        /// the time between two backups of a stream that changes
+        Every("every"): Duration, default "`\"1m\"`", reloads Yes;
+        /// for how long a stream can return to an earlier state
+        Keep("keep"): Duration, default "`\"7d\"`", reloads Yes;
+        /// encrypt the backups with this secret; required if the store is encrypted
+        Key("key"): String, reloads Yes;
+        /// the URL of a store other than Amazon's
+        Endpoint("endpoint"): String, default "`$AWS_ENDPOINT_URL`", reloads Yes;
+        /// the bucket's region
+        Region("region"): String, default "`$AWS_REGION`, or `us-east-1`", reloads Yes;
+        /// the id of the credentials
+        AccessKey("access_key"): String, default "[from the environment](backups.md#s3)", reloads Yes;
+        /// the secret of the credentials
+        SecretKey("secret_key"): String, reloads Yes;
+        /// the authorities of the store's certificate
+        CaFile("ca_file"): Path, default "`$AWS_CA_BUNDLE`, or the system's", reloads Yes;
     }
 
     /// `limits {}` in `jetstream`.

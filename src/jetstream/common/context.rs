@@ -11,6 +11,7 @@ use crate::broker::fence::Fence;
 use crate::broker::{Account, Hears, Hub, Requester, service};
 use crate::config::feature_flags::Features;
 use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::common::erasures::Erasures;
 use crate::jetstream::common::footprint::MemoryBudget;
 use crate::jetstream::common::log::{CHECKPOINT_DELAY, ServerLog};
 use crate::jetstream::deadlines::Deadlines;
@@ -23,7 +24,7 @@ use crate::store::commit::CommitPool;
 use crate::store::file::consumer_syncs::ConsumerSyncs;
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::spelling;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use std::any::Any;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -56,6 +57,15 @@ pub struct Identity {
     pub id: String,
     /// Its name.
     pub name: String,
+}
+
+/// Why a backup has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupFailure {
+    /// `target`, `store` or `conflict`.
+    pub cause: &'static str,
+    /// It may name the target, and so is for operators alone.
+    pub text: String,
 }
 
 /// For how long JetStream shuts down.
@@ -130,6 +140,10 @@ pub struct Context {
     pub fast: Arc<Tally>,
     /// How long acks, syncs, commits and API requests take.
     pub latencies: Latencies,
+    /// The erased messages that backups still have.
+    pub(in crate::jetstream) erasures: Erasures,
+    /// Why backups fail on this server, if any do.
+    pub backup_failure: ArcSwapOption<BackupFailure>,
     broken: watch::Sender<Option<Ending>>,
     /// The API of the cluster. Its type is hidden, so that no earlier room can reach up to it.
     cluster: OnceLock<Weak<dyn Any + Send + Sync>>,
@@ -224,6 +238,8 @@ impl Context {
             atomic: Arc::default(),
             fast: Arc::default(),
             latencies: Latencies::default(),
+            erasures: Erasures::default(),
+            backup_failure: ArcSwapOption::empty(),
             broken: watch::Sender::default(),
             cluster: OnceLock::new(),
         })

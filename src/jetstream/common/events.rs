@@ -99,6 +99,17 @@ pub enum AdvisoryClient {
     Elsewhere(Requester),
 }
 
+impl AdvisoryClient {
+    /// Its user, account and address, to begin a line of the log; `None` for a part of a server.
+    pub fn describe(&self) -> Option<String> {
+        let fields = serde_json::to_value(self).ok()?;
+        let text = |key: &str| fields[key].as_str().unwrap_or_default();
+        let (user, account, host) = (text("user"), text("acc"), text("host"));
+        let is_connection = ["Client", "Leafnode"].contains(&text("kind"));
+        is_connection.then(|| format!("User {user:?} of account {account:?} at {host:?}"))
+    }
+}
+
 /// What was done to a stream or consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -26,6 +26,7 @@
 pub mod account;
 pub mod context;
 pub mod deadlines;
+pub mod erasures;
 pub mod errors;
 pub mod events;
 pub mod footprint;

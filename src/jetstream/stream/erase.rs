@@ -40,11 +40,13 @@ impl Stream {
                 _ => store.remove(seq),
             })
             .await;
-        self.ctx
-            .log
-            .wal()
-            .filter(|_| erase && matches!(deleted, Ok(true)))
-            .inspect(|wal| wal.erase_removed());
+        if erase && matches!(deleted, Ok(true)) {
+            self.ctx.log.wal().inspect(|wal| wal.erase_removed());
+            if self.note_erased(seq) {
+                // Backups try again, and report an error that lasts.
+                let _ = self.ctx.erasures.save(&self.ctx);
+            }
+        }
         deleted
     }
 

@@ -14,7 +14,7 @@ pub struct Frozen {
     consumers: Vec<Consumer>,
 }
 
-enum Messages {
+pub(super) enum Messages {
     File(Box<file::store::Frozen>),
     Memory(Box<memory::Frozen>),
 }

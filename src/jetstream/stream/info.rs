@@ -2,7 +2,7 @@
 
 use super::ingest::RateInfo;
 use super::sourcing::SourceInfo;
-use super::{JsAccount, Stream};
+use super::{BackupStatus, JsAccount, Stream};
 use crate::base::json;
 use crate::jetstream::events::Action;
 use crate::jetstream::group::extensions::log_extensions;
@@ -39,6 +39,9 @@ pub struct StreamInfo {
     /// Its extensions, if its metadata names any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ext: Option<StreamExtInfo>,
+    /// Its backups, if this server makes them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
 }
 
 /// The state of a stream's extensions.
@@ -111,6 +114,7 @@ impl Stream {
             cluster: self.cluster_info(),
             ts: Time::from_unix_ns(self.ctx.now_ns()),
             ext: self.ext_info(),
+            backup: self.backup.load().as_deref().cloned(),
         }
     }
 

@@ -11,6 +11,7 @@
 //! | `sourcing/` | mirrors and sources |
 //! | `erase.rs` | deleting and purging messages on request |
 //! | `freeze.rs` | a point-in-time view, for a snapshot |
+//! | `backup.rs` | what backups take from it, and their status |
 //! | `info.rs` | stream information |
 //! | `locked.rs` | the lock's guard, which accounts for storage |
 //! | `losses.rs` | messages, consumers and streams that are lost with their files |
@@ -29,6 +30,7 @@
 
 pub mod account;
 pub(in crate::jetstream) mod configure;
+mod backup;
 mod consumers;
 mod erase;
 mod filter_index;
@@ -48,6 +50,7 @@ mod update;
 mod write_error;
 
 pub use account::JsAccount;
+pub use backup::{BackupStatus, Increment};
 pub use consumers::StreamConsumer;
 pub use filter_index::FilterIndex;
 pub use freeze::Frozen;
@@ -124,6 +127,8 @@ pub struct Stream {
     last_state: Mutex<StreamState>,
     /// The first consumer that has failed an assertion. Health checks must not wait for `consumers`.
     pub aborted_consumer: OnceLock<String>,
+    /// How its backups go, while this server makes them.
+    pub backup: ArcSwapOption<BackupStatus>,
     /// The bytes currently charged to the account.
     counted: AtomicU64,
     /// The cluster state; `None` on a standalone server.
@@ -183,6 +188,7 @@ impl Stream {
             caught_up: AtomicBool::new(false),
             files_use: account.ctx.hub.env.disk().new_lock(),
             syncs: OnceLock::new(),
+            backup: ArcSwapOption::empty(),
             replica: ArcSwapOption::empty(),
         });
         if syncs {

@@ -5,6 +5,7 @@ use super::losses::manifests;
 use crate::jetstream::context::Context;
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
 use crate::store::file::manifest::Manifest;
+use crate::store::file::state::Gaps;
 use crate::store::file::store::{FileStore, OpenError, Opened, Options, Watch};
 use crate::store::memory::MemoryStore;
 use crate::store::message;
@@ -148,6 +149,14 @@ impl Store {
         match self {
             Self::File(store) => &mut **store,
             Self::Memory(store) => &mut **store,
+        }
+    }
+
+    /// The sequences of its messages.
+    pub(in crate::jetstream) fn held(&self) -> Gaps {
+        match self {
+            Self::File(store) => store.held(),
+            Self::Memory(store) => store.held(),
         }
     }
 

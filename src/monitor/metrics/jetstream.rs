@@ -19,6 +19,7 @@ pub fn write(assets: &Assets, text: &mut Text) {
     let rows: Rows<_> = assets.streams().map(|one| (labelled(one), one.1)).collect();
     streams(&rows, text);
     origins(&rows, text);
+    backups(ctx, &rows, text);
     consumers(&rows, ctx.now_ns(), text);
 }
 
@@ -142,6 +143,21 @@ fn extensions_off<'a>(
     }
     let help = "1 for each reason why `ext.` keys are not in effect; otherwise absent.";
     text.table(&rows).gauge(name, help, |applies| *applies);
+}
+
+/// Only a stream's leader backs it up.
+fn backups(ctx: &Context, streams: &Rows<&StreamFigures>, text: &mut Text) {
+    let every = ctx.options.load().backup.as_ref().map(|backup| backup.every);
+    let help = "The time between two backups of a stream; absent without backups.";
+    text.gauge("nats_jetstream_backup_interval_seconds", help, every);
+    let failure = ctx.backup_failure.load_full();
+    let rows = Rows::from_iter(failure.map(|it| (Labels::new(&[("cause", it.cause)]), true)));
+    let help = "1 while backups fail on this server; otherwise absent.";
+    text.table(&rows).gauge("nats_jetstream_backup_failing", help, |fails| *fails);
+    let (now, help) = (ctx.hub.env.clock().now(), "Time since its backup had all that the stream had.");
+    text.table(streams).gauge("nats_stream_backup_age_seconds", help, |s| {
+        s.stream.backup.load().as_ref().map(|status| now.since(status.since))
+    });
 }
 
 /// Only a stream's leader reads its origins.

@@ -103,7 +103,7 @@ pub(super) fn file_status(problem: &FileError) -> u8 {
 /// Checks a folder and writes the report to `out`. Returns the exit status.
 pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, String> {
     let keys = Keys::load(env, args)?;
-    let dir = env.absolute(&args.dir).map_err(|e| format!("{}: {e}", args.dir))?;
+    let dir = env.absolute(args.dir()).map_err(|e| format!("{}: {e}", args.dir()))?;
     super::export::warn_if_due(env, &dir);
     let Found { streams, logs, closed } = find::streams(env.fs(), &dir)?;
     let mut checked = Vec::with_capacity(streams.len());

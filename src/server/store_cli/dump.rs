@@ -36,7 +36,7 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
     if !subject::is_valid_subject(filter.as_bytes()) {
         return Err(format!("--subject: no subject: {filter}"));
     }
-    let dir = env.absolute(&args.dir).map_err(|e| format!("{}: {e}", args.dir))?;
+    let dir = env.absolute(args.dir()).map_err(|e| format!("{}: {e}", args.dir()))?;
     let place = match &find::streams(env.fs(), &dir)?.streams[..] {
         [place] if place.dir == dir => place.clone(),
         _ => return Err(format!("{}: not a stream's folder", dir.display())),

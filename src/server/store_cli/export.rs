@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, String> {
     let (fs, keys) = (env.fs(), Keys::load(env, args)?);
-    let problem = |e: io::Error| format!("{}: {}", args.dir, reason(&e));
-    let dir = env.absolute(&args.dir).map_err(problem)?;
+    let problem = |e: io::Error| format!("{}: {}", args.dir(), reason(&e));
+    let dir = env.absolute(args.dir()).map_err(problem)?;
     fs.metadata(&dir).map_err(problem)?;
     let is_store = |dir: &PathBuf| dir.ends_with("jetstream") && fs.metadata(dir).is_ok();
     let store = [dir.join("jetstream"), dir].into_iter().find(is_store);
     let store =
-        store.ok_or_else(|| format!("{}: not a store; name the server's store_dir", args.dir))?;
+        store.ok_or_else(|| format!("{}: not a store; name the server's store_dir", args.dir()))?;
     let _lock = super::lock(env, &store, Sharing::Exclusive)?;
     let mut exported = None;
     for dir in system_accounts(fs, &store).map_err(problem)? {

@@ -98,7 +98,7 @@ pub(super) fn run(
 ) -> Result<u8, String> {
     let keys = Keys::load(env, args)?;
     let last = args.seq("last")?;
-    let dir = env.absolute(&args.dir).map_err(|e| format!("{}: {e}", args.dir))?;
+    let dir = env.absolute(args.dir()).map_err(|e| format!("{}: {e}", args.dir()))?;
     let part = |levels: usize| dir.ancestors().nth(levels).and_then(Path::file_name);
     let part = |levels| part(levels).map(|name| name.to_string_lossy().into_owned());
     let config = config(env, args)?;

@@ -17,6 +17,7 @@ mod text;
 #[cfg(test)]
 mod trouble_tests;
 
+use super::args::Args;
 use crate::base::Env;
 use crate::base::fs::{DirLock, Sharing, reason};
 use crate::config::Secret;
@@ -97,7 +98,12 @@ fn run_verb(
         "help" | "-h" | "-help" | "--help" => return help(out),
         _ => return Err(format!("unknown command: store {verb}\n\n{USAGE}")),
     };
-    let Some(args) = Args::parse(rest, switches, values)? else { return help(out) };
+    let Some(args) = Args::parse(rest, switches, values, USAGE)? else { return help(out) };
+    match &args.words[..] {
+        [] => return Err(format!("which folder?\n\n{USAGE}")),
+        [_, more, ..] => return Err(format!("one folder at a time, please: {more}")),
+        [_] => {}
+    }
     match &verb[..] {
         "check" => check::run(env, &args, out),
         "dump" => dump::run(env, &args, out),
@@ -128,51 +134,10 @@ fn unwritable(problem: &io::Error) -> String {
     format!("standard output: {}", reason(problem))
 }
 
-/// A folder and flags. Flags may come in any order, with one or two dashes.
-#[derive(Debug)]
-struct Args {
-    dir: String,
-    flags: Vec<(String, String)>,
-}
-
 impl Args {
-    /// Returns `None` if the arguments ask for help.
-    fn parse(args: &[String], switches: &[&str], values: &[&str]) -> Result<Option<Self>, String> {
-        let (mut dir, mut flags) = (None, Vec::new());
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            let Some(flag) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-                if dir.replace(arg.clone()).is_some() {
-                    return Err(format!("one folder at a time, please: {arg}"));
-                }
-                continue;
-            };
-            let (name, value) = match flag.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => (flag, None),
-            };
-            let value = if ["h", "help"].contains(&name) {
-                return Ok(None);
-            } else if switches.contains(&name) && value.is_none() {
-                String::new()
-            } else if values.contains(&name) {
-                let value = value.or_else(|| args.next().cloned());
-                value.ok_or_else(|| format!("flag needs an argument: --{name}"))?
-            } else {
-                return Err(format!("flag not understood here: {arg}\n\n{USAGE}"));
-            };
-            flags.push((name.to_owned(), value));
-        }
-        let dir = dir.ok_or_else(|| format!("which folder?\n\n{USAGE}"))?;
-        Ok(Some(Self { dir, flags }))
-    }
-
-    fn value(&self, name: &str) -> Option<&str> {
-        self.flags.iter().rev().find(|(known, _)| known == name).map(|(_, value)| &value[..])
-    }
-
-    fn is_set(&self, name: &str) -> bool {
-        self.value(name).is_some()
+    /// The folder that the command is about.
+    fn dir(&self) -> &str {
+        self.words.first().map_or("", String::as_str)
     }
 
     fn seq(&self, name: &str) -> Result<Option<u64>, String> {

@@ -315,7 +315,7 @@ fn load(text: &[u8], flags: &[&str]) -> Result<String, String> {
     env.fs().write(Path::new("/s.json"), br#"{"name":"S"}"#, 0).unwrap();
     let args = [&["/js/$G/streams/S", "--stream=/s.json"], flags].concat();
     let args: Vec<String> = args.iter().map(|arg| arg.to_string()).collect();
-    let args = Args::parse(&args, &["empty"], &["stream", "last"]).unwrap().unwrap();
+    let args = Args::parse(&args, &["empty"], &["stream", "last"], "").unwrap().unwrap();
     let (mut out, mut input) = (Vec::new(), text);
     let loaded = load::run(&env, &args, &mut input, &mut out);
     let left = env.fs().read_dir(Path::new("/js/$G/streams")).unwrap();

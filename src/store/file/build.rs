@@ -73,20 +73,7 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BuildError {
     |source| BuildError::Io { path, source }
 }
 
-/// A message to be stored.
-#[derive(Clone, Copy, Debug)]
-pub struct Message<'a> {
-    /// Its sequence, above all previous ones.
-    pub seq: u64,
-    /// Nanoseconds since the Unix epoch.
-    pub time_ns: i64,
-    /// Its subject.
-    pub subject: &'a [u8],
-    /// The header block, or empty.
-    pub headers: &'a [u8],
-    /// The payload.
-    pub payload: &'a [u8],
-}
+pub use crate::store::archive::Message;
 
 /// Where to build a stream, and with which keys.
 pub struct Place<'a> {

@@ -20,7 +20,7 @@ use super::state::BlockState;
 use crate::base::fs::Fs;
 use crate::base::json;
 use crate::model::{ConsumerConfig, ConsumerState, StreamState};
-use crate::store::archive::{ArchiveError, Entry, Writer};
+use crate::store::archive::{ArchiveError, Entry, Message, Writer};
 use crate::store::ids::Ids;
 use crate::store::s2_stream::{Chunks, Packer};
 use data_encoding::BASE64;
@@ -158,7 +158,7 @@ pub fn snapshot(
             let path = layout::block(messages_dir, block.index);
             let hash = KeyedHash::for_block(stream, block.index);
             let read = reader.read(block.index)?;
-            write_block(archive, &read, &hash, block, state.last_seq, path)?;
+            visit_block(&read, &hash, (block, state.last_seq), path, &mut |it| archive.message(it))?;
         }
         Ok(())
     })
@@ -166,13 +166,30 @@ pub fn snapshot(
 
 /// Like [`snapshot`], but `fill` supplies the messages, in sequence order.
 pub(in crate::store) fn archive(
-    (state, ids): (&StreamState, &str),
+    stream: (&StreamState, &str),
     consumers: &[Consumer],
     now_ns: i64,
     chunks: Chunks<'_>,
     fill: impl FnOnce(&mut Archive<'_>) -> Result<(), SnapshotError>,
 ) -> Result<(), SnapshotError> {
     let mut archive = Writer::new(Packer::new(chunks));
+    write_head(&mut archive, stream, consumers, now_ns)?;
+    fill(&mut archive)?;
+    archive.entry(&Entry::default())?;
+    archive.finish()?.finish()?;
+    Ok(())
+}
+
+/// Writes what an archive has before its messages: the state with the ids of removed messages, and the consumers.
+///
+/// # Errors
+/// If writing fails.
+pub fn write_head<W: io::Write>(
+    archive: &mut Writer<W>,
+    (state, ids): (&StreamState, &str),
+    consumers: &[Consumer],
+    now_ns: i64,
+) -> Result<(), ArchiveError> {
     let mut put = |name: &str, content: &[u8]| {
         let (name, payload_size) = (name.as_bytes().to_vec(), content.len() as u64);
         archive.entry(&Entry { name, timestamp: now_ns, payload_size, ..Entry::default() })?;
@@ -185,9 +202,6 @@ pub(in crate::store) fn archive(
         let name = format!("{CONSUMERS}{}", consumer.config.name);
         put(&name, &json::compact(&bounded(consumer, state.last_seq)))?;
     }
-    fill(&mut archive)?;
-    archive.entry(&Entry::default())?;
-    archive.finish()?.finish()?;
     Ok(())
 }
 
@@ -198,14 +212,16 @@ fn bounded(consumer: &Consumer, last_seq: u64) -> Consumer {
     consumer
 }
 
-/// Adds the messages of a block.
-pub(super) fn write_block<W: io::Write>(
-    archive: &mut Writer<W>,
+/// Takes messages in the order of their sequences.
+pub type Visitor<'a> = &'a mut dyn FnMut(&Message<'_>) -> Result<(), ArchiveError>;
+
+/// Passes the messages of a block to `visit`.
+pub(super) fn visit_block(
     block: &Block<'_>,
     hash: &KeyedHash,
-    state: &BlockState,
-    last_seq: u64,
+    (state, last_seq): (&BlockState, u64),
     path: PathBuf,
+    visit: Visitor<'_>,
 ) -> Result<(), SnapshotError> {
     if let Some(cause) = block.error {
         return Err(SnapshotError::Block { path, cause });
@@ -219,16 +235,9 @@ pub(super) fn write_block<W: io::Write>(
         let wanted = record.kind == Kind::Message && record.seq <= last_seq;
         if wanted && state.holds(record.seq) && written.is_ok() {
             found += 1;
-            written = archive
-                .entry(&Entry {
-                    name: record.subject.to_vec(),
-                    timestamp: record.time_ns,
-                    sequence: record.seq,
-                    header_size: record.headers.len() as u64,
-                    payload_size: record.payload.len() as u64,
-                })
-                .and_then(|()| archive.write(record.headers))
-                .and_then(|()| archive.write(record.payload));
+            let (subject, headers, payload) = (record.subject, record.headers, record.payload);
+            let (seq, time_ns) = (record.seq, record.time_ns);
+            written = visit(&Message { seq, time_ns, subject, headers, payload });
         }
     });
     written?;

@@ -56,6 +56,14 @@ impl Gaps {
         left
     }
 
+    /// Those of its sequences from `first` to `last`.
+    #[must_use]
+    pub fn between(&self, first: u64, last: u64) -> Self {
+        let from = &self.0[self.0.partition_point(|range| range.1 < first)..];
+        let within = from.iter().take_while(|range| range.0 <= last && first <= last);
+        Self(within.map(|range| (range.0.max(first), range.1.min(last))).collect())
+    }
+
     /// The first and the last sequence.
     pub fn bounds(&self) -> Option<(u64, u64)> {
         Some((self.0.first()?.0, self.0.last()?.1))

@@ -3,10 +3,15 @@
 
 use super::MemoryStore;
 use crate::model::StreamState;
-use crate::store::archive::Entry;
-use crate::store::file::snapshot::{self, Consumer, SnapshotError};
+use crate::store::archive::Message;
+use crate::store::file::snapshot::{self, Consumer, SnapshotError, Visitor};
+use crate::store::file::state::Gaps;
 use crate::store::s2_stream::Chunks;
-use crate::store::stream::{Filter, StoreError, StoredMessage, StreamStore};
+use crate::store::stream::{StoreError, StoredMessage, StreamStore};
+use std::ops::ControlFlow;
+
+/// The messages of one of [`Frozen::pieces`].
+const PIECE_MESSAGES: usize = 1024;
 
 /// Copies of a stream's messages.
 pub struct Frozen {
@@ -21,22 +26,41 @@ impl MemoryStore {
     /// # Errors
     /// If the store is closed.
     pub fn freeze(&mut self) -> Result<Frozen, StoreError> {
-        let state = self.fast_state();
-        let mut messages = Vec::with_capacity(usize::try_from(state.messages).unwrap_or(0));
-        let (mut next, mut message) = (state.first_seq, StoredMessage::default());
-        while next <= state.last_seq {
-            match self.load_next(Filter::All, next, &mut message) {
-                Ok(()) => next = message.seq + 1,
-                Err(StoreError::Eof) => break,
-                Err(e) => return Err(e),
-            }
-            messages.push(message.clone());
-        }
-        Ok(Frozen { ids: snapshot::removed_ids(&self.ids, &state), state, messages })
+        Frozen::copy(self, &Gaps::of(1, u64::MAX), usize::MAX)
+    }
+
+    /// The sequences of its messages.
+    pub fn held(&self) -> Gaps {
+        self.messages.stretches().collect()
     }
 }
 
 impl Frozen {
+    /// Copies the first of the `wanted` messages of any store, until they take `bytes_max` of memory.
+    ///
+    /// # Errors
+    /// If the store is closed, or a message is damaged.
+    pub fn copy(
+        store: &mut dyn StreamStore,
+        wanted: &Gaps,
+        bytes_max: usize,
+    ) -> Result<Self, StoreError> {
+        let (mut messages, mut bytes, mut damaged) = (Vec::new(), 0, None);
+        for range in wanted.ranges() {
+            store.inspect(*range, &mut |seq, message| {
+                damaged = damaged.or(message.is_none().then_some(seq));
+                bytes += message.map_or(0, |message| size_of::<StoredMessage>() + message.len());
+                messages.extend(message.cloned());
+                if bytes < bytes_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        let state = damaged.map_or_else(|| Ok(store.fast_state()), |seq| Err(StoreError::BadMessage(seq)))?;
+        Ok(Self { ids: snapshot::removed_ids(store.ids(), &state), state, messages })
+    }
+
     /// The stream's state when it was captured.
     pub fn state(&self) -> &StreamState {
         &self.state
@@ -53,18 +77,34 @@ impl Frozen {
         chunks: Chunks<'_>,
     ) -> Result<(), SnapshotError> {
         snapshot::archive((&self.state, &self.ids), consumers, now_ns, chunks, |archive| {
-            for message in &self.messages {
-                archive.entry(&Entry {
-                    name: message.subject().to_vec(),
-                    timestamp: message.time_ns,
-                    sequence: message.seq,
-                    header_size: message.headers().len() as u64,
-                    payload_size: message.payload().len() as u64,
-                })?;
-                archive.write(message.headers())?;
-                archive.write(message.payload())?;
-            }
-            Ok(())
+            (0..self.pieces()).try_for_each(|at| self.visit(at, &mut |it| archive.message(it)))
         })
+    }
+
+    /// The ids of removed messages, as an archive has them.
+    pub fn ids(&self) -> &str {
+        &self.ids
+    }
+
+    /// The number of captured messages.
+    pub fn messages(&self) -> u64 {
+        self.messages.len() as u64
+    }
+
+    /// Into how many pieces they are divided.
+    pub fn pieces(&self) -> usize {
+        self.messages.len().div_ceil(PIECE_MESSAGES)
+    }
+
+    /// Passes the messages of one piece to `visit`.
+    ///
+    /// # Errors
+    /// If `visit` fails.
+    pub fn visit(&self, piece: usize, visit: Visitor<'_>) -> Result<(), SnapshotError> {
+        for message in self.messages.chunks(PIECE_MESSAGES).nth(piece).unwrap_or_default() {
+            let (subject, headers, payload) = (message.subject(), message.headers(), message.payload());
+            visit(&Message { seq: message.seq, time_ns: message.time_ns, subject, headers, payload })?;
+        }
+        Ok(())
     }
 }

@@ -20,6 +20,8 @@ use crate::jetstream::metadata::Metadata;
 use serde::Serialize;
 
 const PREFIX: &str = "ext.";
+/// The value by which a request removes a key.
+const OFF: &str = "off";
 /// The key in a server's metadata that lists the extensions that it runs.
 pub const SERVER_KEY: &str = "_nats.extensions";
 /// The most errors in the information and the log of one stream or consumer.

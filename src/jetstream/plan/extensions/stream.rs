@@ -1,6 +1,6 @@
 //! The extensions of streams.
 
-use super::{Extensions, PREFIX, unknown};
+use super::{Extensions, OFF, PREFIX, unknown};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata::Metadata;
 use crate::model::{Rate, StreamConfig};
@@ -10,6 +10,8 @@ const RATE_KEYS: [&str; 3] = ["rate.msgs", "rate.bytes", "rate.burst"];
 /// A server that lists it confirms the reads of its followers, unless a stream has this key.
 pub const READS: &str = "reads";
 const LOCAL: &str = "local";
+/// The one key whose value `off` stays, since backups are on without it.
+pub(super) const BACKUP: &str = "backup";
 
 /// What a stream's metadata turns on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +26,11 @@ impl StreamExtensions {
     /// [`StreamExtensions::reads_locally`], without reading the other keys.
     pub fn has_local_reads(config: &StreamConfig) -> bool {
         config.metadata.get("ext.reads").is_some_and(|value| value == LOCAL)
+    }
+
+    /// Whether backups leave the stream out.
+    pub fn skips_backup(config: &StreamConfig) -> bool {
+        config.metadata.get("ext.backup").is_some_and(|value| value == OFF)
     }
 }
 
@@ -45,8 +52,12 @@ impl Extensions for StreamExtensions {
                 .then_some(())
                 .ok_or_else(|| errors::stream_invalid_config(problem));
         }
+        if key == BACKUP {
+            let refusal = || errors::stream_invalid_config("must be \"off\" or \"on\"");
+            return [OFF, "on"].contains(&value).then_some(()).ok_or_else(refusal);
+        }
         if !RATE_KEYS.contains(&key) {
-            let known = [&RATE_KEYS[..], &[READS]].concat();
+            let known = [&RATE_KEYS[..], &[READS, BACKUP]].concat();
             return Err(errors::stream_invalid_config(unknown("stream", &known)));
         }
         // The keys of a rate depend on each other.

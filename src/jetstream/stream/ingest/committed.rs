@@ -693,6 +693,11 @@ impl Turn<'_> {
             _ if delete.no_erase => self.store.remove(seq),
             _ => self.store.erase(seq),
         };
+        if !delete.no_erase && matches!(removed, Ok(true)) && self.stream.note_erased(seq) {
+            let ctx = self.stream.ctx.clone();
+            // Backups try again, and report an error that lasts.
+            self.stream.spawn_blocking(move || _ = ctx.erasures.save(&ctx));
+        }
         if !self.sends_acks() || !is_inbox(&delete.reply) {
             return;
         }

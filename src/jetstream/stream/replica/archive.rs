@@ -27,18 +27,22 @@ impl Replica {
         let mut archived = Vec::new();
         let Some(known) = table.get(account, stream) else { return Ok(archived) };
         for (name, consumer) in &known.consumers {
-            let info = node.request(format!("$JSC.CI.{account}.{stream}.{name}"), b"").await;
-            let position = info.and_then(|info| json::from_slice(&info).ok());
-            let Some(Position { delivered, ack_floor, num_ack_pending }) = position else {
-                return Err(io::Error::other(format!(
-                    "failed to get consumer state for '{stream} > {name}'"
-                )));
-            };
-            // The info does not list the pending messages, so redeliver all above the ack floor.
-            let delivered = if num_ack_pending > 0 { ack_floor } else { delivered };
-            let state = ConsumerState { delivered, ack_floor, ..ConsumerState::default() };
+            let state = self.ask_position(name).await.ok_or_else(|| {
+                io::Error::other(format!("failed to get consumer state for '{stream} > {name}'"))
+            })?;
             archived.push(Consumer { config: consumer.named_config(), state });
         }
         Ok(archived)
+    }
+
+    /// The position of a consumer, if its leader answers.
+    pub async fn ask_position(&self, consumer: &str) -> Option<ConsumerState> {
+        let (node, assignment) = (self.node()?, self.assignment());
+        let (account, stream) = (assignment.account(), &assignment.config.name);
+        let info = node.request(format!("$JSC.CI.{account}.{stream}.{consumer}"), b"").await?;
+        let Position { delivered, ack_floor, num_ack_pending } = json::from_slice(&info).ok()?;
+        // The info does not list the pending messages, so redeliver all above the ack floor.
+        let delivered = if num_ack_pending > 0 { ack_floor } else { delivered };
+        Some(ConsumerState { delivered, ack_floor, ..ConsumerState::default() })
     }
 }

@@ -60,7 +60,7 @@ impl Stream {
         identity(self.creation())
     }
 
-    pub(super) fn creation(&self) -> Time {
+    pub(in crate::jetstream) fn creation(&self) -> Time {
         self.replica().map_or(self.created, |replica| replica.assignment().created)
     }
 

@@ -9,8 +9,8 @@ use super::super::files::{Block, BlockError};
 use super::super::hash::KeyedHash;
 use super::super::layout;
 use super::super::lengths::LengthSums;
-use super::super::snapshot::{Consumer, SnapshotError, archive, removed_ids, write_block};
-use super::super::state::BlockState;
+use super::super::snapshot::{Consumer, SnapshotError, Visitor, archive, removed_ids, visit_block};
+use super::super::state::{BlockState, Gaps};
 use super::FileStore;
 use super::disk::{BlockFile, Disk};
 use crate::base::fs::OpenMode;
@@ -36,6 +36,22 @@ impl FileStore {
     /// # Errors
     /// If flushing or opening a block fails.
     pub fn freeze(&mut self) -> Result<Frozen, StoreError> {
+        self.freeze_part(&Gaps::of(0, u64::MAX), usize::MAX)
+    }
+
+    /// The sequences of its messages.
+    pub fn held(&self) -> Gaps {
+        match self.totals.messages {
+            0 => Gaps::default(),
+            _ => Gaps::of(self.totals.first_seq, self.totals.last_seq).without(&self.gaps()),
+        }
+    }
+
+    /// Like [`FileStore::freeze`], for those of the `wanted` messages that are in their first `blocks_max` blocks.
+    ///
+    /// # Errors
+    /// If flushing or opening a block fails.
+    pub fn freeze_part(&mut self, wanted: &Gaps, blocks_max: usize) -> Result<Frozen, StoreError> {
         self.flush()?;
         let disk =
             Disk::new(&self.disk.env, &self.disk.dir, &self.disk.stream, self.disk.keys.clone());
@@ -48,8 +64,16 @@ impl FileStore {
         let ids = removed_ids(&self.ids, &state);
         let mut frozen = Frozen { disk, state, ids, blocks: Vec::new(), links };
         for block in self.blocks.iter().filter(|block| block.messages > 0) {
+            let own = wanted.between(block.first.0, block.last.0);
+            if own.is_empty() || frozen.blocks.len() >= blocks_max {
+                continue;
+            }
+            let mut state = block.state();
+            let unwanted = Gaps::of(state.first_seq, state.last_seq).without(&own);
+            state.messages = state.messages.saturating_sub(unwanted.without(&state.deleted).len());
+            state.deleted = state.deleted.union(&unwanted);
             let file = frozen.hold(block.index)?;
-            frozen.blocks.push((block.state(), block.lengths, file));
+            frozen.blocks.push((state, block.lengths, file));
         }
         Ok(frozen)
     }
@@ -88,22 +112,43 @@ impl Frozen {
         chunks: Chunks<'_>,
     ) -> Result<(), SnapshotError> {
         archive((&self.state, &self.ids), consumers, now_ns, chunks, |archive| {
-            for (state, lengths, file) in &self.blocks {
-                let path = layout::block(&self.disk.dir, state.index);
-                let hash = KeyedHash::for_block(&self.disk.stream, state.index);
-                let mut raw = file.read_all()?;
-                let (file_len, mut unpacked) = (raw.len() as u64, Vec::new());
-                let (is_plain, error) = match compress::decompress(&raw, &mut unpacked) {
-                    Unpacked::Plain => (true, None),
-                    Unpacked::Whole => (false, None),
-                    Unpacked::Damaged(e) => (false, Some(BlockError::Compressed(e))),
-                };
-                let records = if is_plain { &mut raw } else { &mut unpacked };
-                lengths.expose_damage(records, &hash);
-                let block = Block { records, file_len, is_plain, error };
-                write_block(archive, &block, &hash, state, self.state.last_seq, path)?;
-            }
-            Ok(())
+            (0..self.pieces()).try_for_each(|at| self.visit(at, &mut |it| archive.message(it)))
         })
+    }
+
+    /// The ids of removed messages, as an archive has them.
+    pub fn ids(&self) -> &str {
+        &self.ids
+    }
+
+    /// The number of captured messages.
+    pub fn messages(&self) -> u64 {
+        self.blocks.iter().map(|(state, ..)| state.messages).sum()
+    }
+
+    /// The number of blocks that they are in.
+    pub fn pieces(&self) -> usize {
+        self.blocks.len()
+    }
+
+    /// Reads one of those blocks, and passes its captured messages to `visit`.
+    ///
+    /// # Errors
+    /// If the block is unreadable or `visit` fails.
+    pub fn visit(&self, piece: usize, visit: Visitor<'_>) -> Result<(), SnapshotError> {
+        let (state, lengths, file) = &self.blocks[piece];
+        let path = layout::block(&self.disk.dir, state.index);
+        let hash = KeyedHash::for_block(&self.disk.stream, state.index);
+        let mut raw = file.read_all()?;
+        let (file_len, mut unpacked) = (raw.len() as u64, Vec::new());
+        let (is_plain, error) = match compress::decompress(&raw, &mut unpacked) {
+            Unpacked::Plain => (true, None),
+            Unpacked::Whole => (false, None),
+            Unpacked::Damaged(e) => (false, Some(BlockError::Compressed(e))),
+        };
+        let records = if is_plain { &mut raw } else { &mut unpacked };
+        lengths.expose_damage(records, &hash);
+        let block = Block { records, file_len, is_plain, error };
+        visit_block(&block, &hash, (state, self.state.last_seq), path, visit)
     }
 }

@@ -281,7 +281,7 @@ impl FileStore {
         let mut next = self.totals.first_seq;
         for block in self.blocks.iter().filter(|block| block.messages > 0) {
             gaps.push(next, block.first.0.saturating_sub(1));
-            block.deleted.iter().for_each(|seq| gaps.push(seq, seq));
+            block.deleted.runs().for_each(|(first, last)| gaps.push(first, last));
             next = block.last.0.saturating_add(1);
         }
         gaps.push(next, self.totals.last_seq);
