@@ -21,7 +21,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_SETTINGS: &u8 = &c"narenas:1,dirty_decay_ms:1000".to_bytes_with_nul()[0];
 
-/// Restricts host lookups to the hosts file and DNS, as upstream does, regardless of
+/// Restricts host lookups to the hosts file and DNS, as upstream does, in the order of
 /// `/etc/nsswitch.conf`. Other sources make glibc load NSS modules, which crash a static executable
 /// unless they come from the glibc release it was built with.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -32,9 +32,10 @@ fn look_up_names_without_modules() {
     unsafe extern "C" {
         fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
     }
+    let order = if nats_server::base::net::asks_dns_first() { c"dns files" } else { c"files dns" };
     // SAFETY: both arguments are NUL-terminated strings, which glibc copies; no other thread runs
     // yet.
-    unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+    unsafe { __nss_configure_lookup(c"hosts".as_ptr(), order.as_ptr()) };
 }
 
 /// Blocks or unblocks the server's signals in this thread. The kernel keeps blocked ones pending.

@@ -184,7 +184,8 @@ async fn ask(
         None => connect(env, target, tls).await?,
         Some(proxy) => {
             let failed = |e: WebError| WebError::Proxy(proxy.origin(), e.to_string());
-            let transport = connect(env, proxy, (&TlsOptions::default(), None)).await.map_err(failed)?;
+            let transport =
+                connect(env, proxy, (&TlsOptions::default(), None)).await.map_err(failed)?;
             if target.is_secure {
                 let tunnel = tunnel(transport, proxy, target).await.map_err(failed)?;
                 secure(env, tunnel, target, tls).await?

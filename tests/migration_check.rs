@@ -31,8 +31,7 @@ fn a_plain_server_can_be_replaced() {
     let Some(server) = upstream("http_base_path: /nats") else { return };
     let (code, said) = check(&server, "-c server.conf");
     assert_eq!(code, 0, "{said}");
-    assert_eq!(said.matches("differs:").count(), 1, "{said}");
-    finding(&said, "/metrics");
+    assert!(!said.contains("differs:"), "{said}");
     assert_eq!(check(&server, &format!("{} -c server.conf", server.http)), (0, said));
     finding(&check(&server, "nats-server -c server.conf").1, "is no flag");
     finding(&check(&server, "-c server.conf 8222").1, "only flags may follow");
@@ -115,6 +114,41 @@ fn it_notices_another_store() {
     std::fs::rename(server.path("relative"), server.path("other")).unwrap();
     let said = check(&server, "-c server.conf").1;
     assert!(finding(&said, "the server's store is").starts_with("stop:"));
+}
+
+#[test]
+fn a_store_path_that_upstream_has_cleaned_is_the_same() {
+    let Some(server) = upstream("jetstream { store_dir: 'data/../data/./store' }") else { return };
+    let (code, said) = check(&server, "-c server.conf");
+    assert_eq!(code, 0, "{said}");
+}
+
+#[test]
+fn a_subscription_that_will_be_refused_stops_it() {
+    let users = "authorization { users: [\
+        {user: audit, password: audit, permissions: {subscribe: ['orders.*', 'jobs.* workers']}}, \
+        {user: shop, password: shop, permissions: {subscribe: 'orders.>'}}] }";
+    let Some(server) = upstream(users) else { return };
+    let (mut audit, mut shop) = (server.client("audit"), server.client("shop"));
+    let has = |count: u64| {
+        let of = |it: &serde_json::Value| it["subscriptions"].as_u64().unwrap();
+        eventually("the server has the subscriptions", || {
+            let connz = server.get("/connz");
+            (connz["connections"].as_array()?.iter().map(of).sum::<u64>() == count).then_some(())
+        });
+    };
+    shop.send("SUB orders.> 11\r\n");
+    audit.send("SUB orders.* 11\r\nSUB jobs.a workers 12\r\n");
+    has(3);
+    let (code, said) = check(&server, "-c server.conf");
+    assert_eq!(code, 0, "{said}");
+
+    audit.send("SUB orders.> 13\r\n");
+    has(4);
+    let (code, said) = check(&server, "-c server.conf");
+    assert_eq!(code, 1, "{said}");
+    let line = finding(&said, "will be refused");
+    assert!(line.ends_with(": \"orders.>\" of the user \"audit\" at 127.0.0.1"), "{line}");
 }
 
 #[test]

@@ -36,7 +36,8 @@ const GRANTED: &[(&str, &str)] = &[
 ];
 
 /// The rooms of `src/jetstream`; a room imports only from those before it.
-const ROOMS: &[&str] = &["common", "plan", "group", "stream", "consumer", "assets", "meta", "api", "backup"];
+const ROOMS: &[&str] =
+    &["common", "plan", "group", "stream", "consumer", "assets", "meta", "api", "backup"];
 
 /// Where, from the broker up, the kind of a connection may decide: the folders of the roles, and
 /// the fan-out, which frames a message for each.

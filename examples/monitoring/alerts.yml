@@ -4,13 +4,18 @@
 groups:
   - name: nats-servers
     rules:
+      # Upstream's server has no /metrics. After a rollback, the routes of the others show that it runs.
       - alert: NatsServerDown
-        expr: up == 0 and on (job, instance) max_over_time(nats_server_info[1d])
+        expr: >
+          up == 0 and on (job, instance) (
+            max_over_time(nats_server_info[1d])
+            unless on (job, server_name) label_replace(nats_route_subscriptions, "server_name", "$1", "peer", "(.*)")
+          )
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: Check its process and its monitoring port.
+          description: Check its process and its monitoring port. If it runs upstream's server now, take it out of the scrape job.
       - alert: NatsServerRestarted
         expr: changes(process_start_time_seconds[10m]) > 0 and on (job, instance) nats_server_info
         labels: { severity: info }
@@ -26,18 +31,19 @@ groups:
           summary: "{{ $labels.instance }} has reloaded its configuration"
           description: Its log lists what changed.
       - alert: NatsVersionsDiffer
-        expr: count by (job) (count by (job, version) (nats_server_info{version!=""})) > 1
+        expr: count by (job) (count by (job, version, release) (nats_server_info{version!=""})) > 1
         for: 15m
         labels: { severity: info }
         annotations:
           summary: "The servers of {{ $labels.job }} run {{ $value }} versions"
           description: Finish the upgrade before you use features of the newest.
+      # Certificates that expire in the same second count as one, however many listeners and servers have it.
       - alert: NatsCertificateExpires
-        expr: nats_server_certificate_expiry_time_seconds - time() < 14 * 86400
+        expr: count_values by (job) ("expiry", nats_server_certificate_expiry_time_seconds < time() + 14 * 86400)
         labels: { severity: warning }
         annotations:
-          summary: "The certificate of {{ $labels.instance }} for {{ $labels.listener }} expires in {{ $value | humanizeDuration }}"
-          description: Replace the files.
+          summary: "A certificate of {{ $labels.job }} expires at {{ $labels.expiry | humanizeTimestamp }}"
+          description: Replace its files. nats_server_certificate_expiry_time_seconds names its {{ $value }} listeners.
       - alert: NatsCertificateNotRenewed
         expr: nats_server_certificate_renewal_failing > 0
         for: 5m
@@ -116,6 +122,58 @@ groups:
         annotations:
           summary: "JetStream's disk is full on {{ $labels.instance }}"
           description: Streams refuse messages. Purge or delete streams, or make room on the volume.
+      # A full disk, a write error and a rate limit may have their own alerts. A condition that is not met is no fault.
+      - alert: NatsMessagesRefused
+        expr: >
+          max by (job, account, stream, cause) (
+            time() - nats_stream_last_refusal_time_seconds{cause!="condition"} < 600
+            unless (nats_stream_last_refusal_time_seconds{cause="disk_full"} and on (job, instance) nats_jetstream_disk_full == 1)
+            unless (nats_stream_last_refusal_time_seconds{cause="store"} and ignoring (cause) nats_stream_write_failed == 1)
+            unless (
+              nats_stream_last_refusal_time_seconds{cause="overload"} and ignoring (cause)
+              increase(nats_stream_rate_refused_messages_total[10m]) + increase(nats_stream_rate_dropped_messages_total[10m]) > 0
+            )
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "The stream {{ $labels.stream }} has refused messages: {{ $labels.cause }}"
+          description: The stream's information has the error. Publishers that ask for no ack do not learn of the loss.
+      - alert: NatsMqttMessagesRefused
+        expr: increase(nats_mqtt_refused_messages_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Streams have refused messages from or for MQTT clients of {{ $labels.instance }}"
+          description: NatsMessagesRefused names the stream and the cause. Wills and messages with QoS 0 are lost by that.
+      - alert: NatsReplicaDamaged
+        expr: nats_stream_damaged == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The replica of {{ $labels.stream }} on {{ $labels.instance }} is damaged, and not repaired yet"
+          description: A repair needs a healthy replica and room on the disk. Check the log and the disk.
+      - alert: NatsReplicaDiffered
+        expr: increase(nats_stream_mismatches_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The replica of {{ $labels.stream }} on {{ $labels.instance }} has differed from its leader"
+          description: It is repaired by itself. Check that server's disk and memory.
+      - alert: NatsBackupFailing
+        expr: nats_jetstream_backup_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups fail on {{ $labels.instance }}: {{ $labels.cause }}"
+          description: The log and /varz have the error. The next run that succeeds catches up.
+      # One alert for each server, however many streams it leads.
+      - alert: NatsBackupsOld
+        expr: >
+          count by (job, instance) (
+            nats_stream_backup_age_seconds > on (job, instance) group_left 3 * nats_jetstream_backup_interval_seconds + 600
+          )
+        labels: { severity: critical }
+        annotations:
+          summary: "The backups of {{ $value }} streams on {{ $labels.instance }} are behind"
+          description: A lost site would cost what they have stored since. Check the target, and the link to it.
       - alert: NatsStreamWriteFailed
         expr: nats_stream_write_failed == 1
         labels: { severity: critical }
@@ -199,12 +257,12 @@ groups:
           description: Check the links that lead to the origin, and the disk of the stream.
       - alert: NatsRepeatedElections
         expr: >
-          max by (job, group, account, stream) (changes(nats_raft_term[10m])) > 2
+          sum by (job, group, account, stream) (increase(nats_raft_unplanned_elections_total[10m])) > 2.5
           unless max by (job, group, account, stream) (nats_raft_has_leader) == 0
         labels: { severity: info }
         annotations:
           summary: "The Raft group {{ $labels.group }} {{ $labels.stream }} keeps electing leaders"
-          description: Elections without a restart or a request point to a slow disk or network.
+          description: Planned hand-overs do not count. Unless servers have crashed, look for a slow disk or network.
       - alert: NatsGroupWithoutLeader
         expr: max by (job, group, account, stream) (nats_raft_has_leader) == 0
         for: 1m

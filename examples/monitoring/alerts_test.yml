@@ -9,6 +9,9 @@ tests:
       - { series: 'up{instance="other"}', values: 0x30 }
       - { series: 'nats_server_info{instance="bad"}', values: 1 stale }
       - { series: 'nats_server_info{instance="good"}', values: 1x30 }
+      - { series: 'up{instance="rolled back"}', values: 1 0x30 }
+      - { series: 'nats_server_info{instance="rolled back",server_name="n3"}', values: 1 stale }
+      - { series: 'nats_route_subscriptions{instance="good",peer="n3"}', values: 9x30 }
     promql_expr_test:
       - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -18,12 +21,14 @@ tests:
     interval: 1m
     input_series:
       - { series: 'nats_server_certificate_expiry_time_seconds{instance="bad"}', values: 604800x30 }
+      - { series: 'nats_server_certificate_expiry_time_seconds{instance="bad",listener="mqtt"}', values: 604800x30 }
+      - { series: 'nats_server_certificate_expiry_time_seconds{instance="same"}', values: 604800x30 }
       - { series: 'nats_server_certificate_expiry_time_seconds{instance="good"}', values: 6048000x30 }
     promql_expr_test:
       - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - { labels: '{alertname="NatsCertificateExpires",instance="bad"}', value: 1 }
+          - { labels: '{alertname="NatsCertificateExpires",expiry="604800"}', value: 1 }
   - name: TLS files that cannot be used
     interval: 1m
     input_series:
@@ -175,6 +180,58 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="NatsDiskFull",instance="bad"}', value: 1 }
+  - name: a refusal, but no old one, no condition, and none that has its own alert
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_last_refusal_time_seconds{stream="bad",cause="stream_limit"}', values: _x18 1080x12 }
+      - { series: 'nats_stream_last_refusal_time_seconds{stream="old",cause="too_large"}', values: 60x30 }
+      - { series: 'nats_stream_last_refusal_time_seconds{stream="kv",cause="condition"}', values: 0+60x30 }
+      - { series: 'nats_stream_last_refusal_time_seconds{instance="full",stream="s",cause="disk_full"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_disk_full{instance="full"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsMessagesRefused",stream="bad",cause="stream_limit"}', value: 1 }
+          - { labels: '{alertname="NatsDiskFull",instance="full"}', value: 1 }
+  - name: refused messages of MQTT
+    interval: 1m
+    input_series:
+      - { series: 'nats_mqtt_refused_messages_total{instance="bad"}', values: 0x15 1x15 }
+      - { series: 'nats_mqtt_refused_messages_total{instance="good"}', values: 3x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsMqttMessagesRefused",instance="bad"}', value: 1 }
+  - name: a replica that stays damaged, and one that has differed
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_damaged{stream="bad"}', values: 1x30 }
+      - { series: 'nats_stream_damaged{stream="good"}', values: 0x17 1x12 }
+      - { series: 'nats_stream_mismatches_total{stream="bad"}', values: 0x15 1x15 }
+      - { series: 'nats_stream_mismatches_total{stream="good"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsReplicaDamaged",stream="bad"}', value: 1 }
+          - { labels: '{alertname="NatsReplicaDiffered",stream="bad"}', value: 1 }
+  - name: backups that fail and fall behind, but not hourly ones
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_backup_failing{instance="bad",cause="target"}', values: 1x30 }
+      - { series: 'nats_jetstream_backup_interval_seconds{instance="bad"}', values: 60x30 }
+      - { series: 'nats_stream_backup_age_seconds{instance="bad",stream="a"}', values: 0+60x30 }
+      - { series: 'nats_stream_backup_age_seconds{instance="bad",stream="b"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_backup_interval_seconds{instance="good"}', values: 3600x30 }
+      - { series: 'nats_stream_backup_age_seconds{instance="good",stream="c"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsBackupFailing",instance="bad",cause="target"}', value: 1 }
+          - { labels: '{alertname="NatsBackupsOld",instance="bad"}', value: 1 }
   - name: a write error
     interval: 1m
     input_series:
@@ -319,6 +376,8 @@ tests:
     input_series:
       - { series: 'nats_server_info{job="bad",instance="n1",version="1"}', values: 1x30 }
       - { series: 'nats_server_info{job="bad",instance="n2",version="2"}', values: 1x30 }
+      - { series: 'nats_server_info{job="ours",instance="n1",version="1",release="1.0.0"}', values: 1x30 }
+      - { series: 'nats_server_info{job="ours",instance="n2",version="1",release="1.0.1"}', values: 1x30 }
       - { series: 'nats_server_info{job="good",instance="n1",version="3"}', values: 1x30 }
       - { series: 'nats_server_info{job="good",instance="n2",version="3"}', values: 1x30 }
     promql_expr_test:
@@ -326,6 +385,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="NatsVersionsDiffer",job="bad"}', value: 1 }
+          - { labels: '{alertname="NatsVersionsDiffer",job="ours"}', value: 1 }
   - name: a new stale connection
     interval: 1m
     input_series:
@@ -356,11 +416,12 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="NatsOriginBehind",origin="bad"}', value: 1 }
-  - name: many elections, but not one
+  - name: many elections, but not one, nor hand-overs
     interval: 1m
     input_series:
-      - { series: 'nats_raft_term{group="bad"}', values: 0+1x30 }
-      - { series: 'nats_raft_term{group="good"}', values: 1x15 2x15 }
+      - { series: 'nats_raft_unplanned_elections_total{group="bad"}', values: 0+1x30 }
+      - { series: 'nats_raft_unplanned_elections_total{group="good"}', values: 1x15 2x15 }
+      - { series: 'nats_raft_term{group="good"}', values: 0+1x30 }
     promql_expr_test:
       - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 20m

@@ -29,7 +29,9 @@ pub fn parse_time(text: &str, now_ns: i64) -> Result<i64, String> {
     let age = GoDuration::parse_with_days(text).ok().filter(|age| age.0 >= 0);
     let time = Time::parse(text).ok().map(Time::unix_ns);
     time.or(age.map(|age| now_ns.saturating_sub(age.0))).ok_or_else(|| {
-        format!("{text:?} is no time: write one such as 2027-01-31T14:30:00Z, or an age such as 15m")
+        format!(
+            "{text:?} is no time: write one such as 2027-01-31T14:30:00Z, or an age such as 15m"
+        )
     })
 }
 
@@ -156,7 +158,9 @@ impl Repository {
         }
         if by_name.is_empty() && chosen.resolvers.is_empty() && chosen.errors.is_empty() {
             return Err(Error::Selection(match Vec::from_iter(other_sites) {
-                sites if sites.is_empty() => "no backup has these names and is as old as that time".into(),
+                sites if sites.is_empty() => {
+                    "no backup has these names and is as old as that time".into()
+                }
                 sites => format!("only the sites {sites:?} have such backups; name one"),
             }));
         }
@@ -168,7 +172,8 @@ impl Repository {
     async fn find(self, series: SeriesName, at_ns: i64) -> Result<Option<Found>, Error> {
         let listing = self.list(&series).await?;
         let Some(first) = listing.runs.first() else { return Ok(None) };
-        let Some(Run { number, header, .. }) = self.last_run_until(&series, &listing.runs, at_ns).await?
+        let Some(Run { number, header, .. }) =
+            self.last_run_until(&series, &listing.runs, at_ns).await?
         else {
             return self.run(&series, *first).await.map(|_| None);
         };

@@ -59,7 +59,8 @@ impl Described {
         name.clone_into(&mut config.name);
         (config.subjects, config.sources) = (Vec::new(), Vec::new());
         (config.mirror, config.subject_transform, config.republish) = (None, None, None);
-        (config.mirror_direct, config.allow_msg_schedules, config.allow_msg_ttl) = (false, false, false);
+        (config.mirror_direct, config.allow_msg_schedules, config.allow_msg_ttl) =
+            (false, false, false);
         (config.max_age, config.subject_delete_marker_ttl) = (GoDuration(0), GoDuration(0));
         if config.retention == RetentionPolicy::Interest {
             config.retention = RetentionPolicy::Limits;

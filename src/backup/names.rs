@@ -86,10 +86,19 @@ pub(super) struct Object {
 pub(super) enum Kind {
     Run,
     /// Documents that several runs share.
-    Base { id: u64 },
-    Segment { id: u64, first: u64, last: u64, version: u64 },
+    Base {
+        id: u64,
+    },
+    Segment {
+        id: u64,
+        first: u64,
+        last: u64,
+        version: u64,
+    },
     /// The stream was found deleted after this run. A later run revokes that.
-    Ended { time_ns: i64 },
+    Ended {
+        time_ns: i64,
+    },
 }
 
 impl Object {

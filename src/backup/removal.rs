@@ -21,7 +21,8 @@ impl Repository {
     ) -> Result<(), Error> {
         let (mut runs, mut others) = (Vec::new(), Vec::new());
         for object in listing.objects.iter().filter(|it| it.run <= up_to_run && !stays(it)) {
-            if object.kind == Kind::Run { &mut runs } else { &mut others }.push(series.path(object));
+            if object.kind == Kind::Run { &mut runs } else { &mut others }
+                .push(series.path(object));
         }
         let unfinished = listing.unfinished.iter().filter(|(run, _)| *run <= up_to_run);
         others.extend(unfinished.map(|(_, name)| series.path(name)));

@@ -42,7 +42,13 @@ impl Repository {
         // A slow target must not look like a slow store.
         let (env, seal) = (env.ungated(), Seal::new(&options.key));
         let target = Arc::new(Target::new(&env, tasks, options)?);
-        Ok(Self { env, tasks: tasks.clone(), target, key_id: seal.key_id().into(), seal: seal.into() })
+        Ok(Self {
+            env,
+            tasks: tasks.clone(),
+            target,
+            key_id: seal.key_id().into(),
+            seal: seal.into(),
+        })
     }
 
     /// The series of a stream.

@@ -173,7 +173,8 @@ impl Contents {
             }
         }
         let segments = segments(&documents)?;
-        let is_own = |name: &str| [document::HELD, document::SEGMENTS].map(|it| name.starts_with(it));
+        let is_own =
+            |name: &str| [document::HELD, document::SEGMENTS].map(|it| name.starts_with(it));
         documents.retain(|name, _| !is_own(name).contains(&true));
         let contents = Self { held: ranges.into_iter().collect(), segments, documents };
         contents.held.without(&contents.covered()).is_empty().then_some(contents)

@@ -38,7 +38,11 @@ impl Series {
     ///
     /// # Errors
     /// If the target fails.
-    pub async fn open(repository: &Repository, name: SeriesName, keep: Duration) -> Result<Self, Error> {
+    pub async fn open(
+        repository: &Repository,
+        name: SeriesName,
+        keep: Duration,
+    ) -> Result<Self, Error> {
         let (listing, mut last) = (repository.list(&name).await?, None);
         if let Some(number) = listing.runs.last()
             && let Some(run) = unless_damaged(repository.run(&name, *number).await)?
@@ -68,8 +72,10 @@ impl Series {
         let before = self.contents.segments.len();
         self.contents.segments.retain(|segment| listing.get(segment.id).is_some());
         self.is_outdated |= self.contents.segments.len() < before;
-        if self.last_header.base().is_some_and(|_| listing.get(self.last_header.base_id).is_none()) {
-            (self.last_header, self.base, self.is_outdated) = (Header::default(), Documents::new(), true);
+        if self.last_header.base().is_some_and(|_| listing.get(self.last_header.base_id).is_none())
+        {
+            (self.last_header, self.base, self.is_outdated) =
+                (Header::default(), Documents::new(), true);
         }
     }
 
@@ -100,8 +106,10 @@ impl Series {
         let stored_ns = match segments.get(segments.partition_point(|it| it.last < seq)) {
             None => None,
             Some(segment) if segment.last == seq => Some(segment.last_ns),
-            Some(segment) => unless_damaged(self.repository.segment(&self.name, segment, None).await)?
-                .and_then(|(_, content)| segment::time_of(&content, seq)),
+            Some(segment) => {
+                unless_damaged(self.repository.segment(&self.name, segment, None).await)?
+                    .and_then(|(_, content)| segment::time_of(&content, seq))
+            }
         };
         if stored_ns != Some(time_ns) {
             self.contents.segments.clear();
@@ -129,7 +137,8 @@ impl Series {
     /// If the target fails.
     pub async fn send(&mut self, writer: &mut SegmentWriter) -> Result<(), Error> {
         for (segment, content) in writer.take_finished() {
-            let segment = Segment { run: self.last_run + 1, id: self.repository.new_id(), ..segment };
+            let segment =
+                Segment { run: self.last_run + 1, id: self.repository.new_id(), ..segment };
             self.repository.put(&self.name, segment.object(), content).await?;
             let segments = &mut self.contents.segments;
             segments.insert(segments.partition_point(|it| it.last < segment.first), segment);
@@ -149,7 +158,8 @@ impl Series {
         let mut changes = run::changes(&self.base, &all);
         let Header { base_run, base_id, changed_bytes, .. } = self.last_header;
         let changed_bytes = changed_bytes.saturating_add(run::size(&changes));
-        let (mut header, mut new_base) = (Header { base_run, base_id, changed_bytes, ..header }, None);
+        let (mut header, mut new_base) =
+            (Header { base_run, base_id, changed_bytes, ..header }, None);
         let whole = run::changes(&Documents::new(), &all);
         // The changes have cost as much as a new base does.
         if changed_bytes >= run::size(&whole) {
@@ -167,7 +177,8 @@ impl Series {
             return Err(Error::Overtaken);
         }
         if number > 1 {
-            self.review_ns = Some(self.review_ns.unwrap_or(i64::MAX).min(self.earliest_review_ns()));
+            self.review_ns =
+                Some(self.review_ns.unwrap_or(i64::MAX).min(self.earliest_review_ns()));
         }
         (self.last_run, self.last_header, self.is_outdated) = (number, header, false);
         new_base.into_iter().for_each(|base| self.base = base);
@@ -208,7 +219,8 @@ fn keep_useful(segments: &mut Vec<Segment>, held: &Gaps, unsent: &Gaps) {
         bytes / u128::from(it.messages)
     };
     let all_bytes: u128 = segments.iter().map(|segment| u128::from(segment.bytes)).sum();
-    if all_bytes > 2 * segments.iter().map(held_bytes).sum::<u128>() + u128::from(REMOVED_BYTES_MAX) {
+    if all_bytes > 2 * segments.iter().map(held_bytes).sum::<u128>() + u128::from(REMOVED_BYTES_MAX)
+    {
         segments.retain(|segment| 2 * held_bytes(segment) >= segment.bytes.into());
     }
     let groups = || segments.chunk_by(|one, next| one.bytes.max(next.bytes) < SMALL.0);

@@ -11,6 +11,8 @@ use std::rc::Rc;
 
 /// How the reply subject of a repeat begins.
 pub(crate) const REPEAT_PREFIX: &str = "$MQTT.JSA.";
+/// What follows its next token if it is that of a dead letter's replay.
+pub(crate) const REPLAY_TOKEN: &str = ".replay.";
 /// How it begins and ends.
 const REPEAT: (&[u8], &[u8]) = (REPEAT_PREFIX.as_bytes(), b".$AGAIN");
 
@@ -57,6 +59,15 @@ pub fn split_repeat(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     let rest = ReturnPath::split(rest).map_or(rest, |(_, rest)| rest);
     let dot = memchr::memrchr(b'.', rest).filter(|_| rest.starts_with(REPEAT.0))?;
     Some((&rest[..dot], &rest[dot + 1..]))
+}
+
+/// Whether this is the reply subject of a replay. No client may use one.
+pub(crate) fn is_replay(reply: &[u8]) -> bool {
+    split_repeat(reply).is_some_and(|(own, _)| {
+        let rest = own.get(REPEAT.0.len()..).unwrap_or_default();
+        memchr::memchr(b'.', rest)
+            .is_some_and(|dot| rest[dot..].starts_with(REPLAY_TOKEN.as_bytes()))
+    })
 }
 
 /// The targets of a message to `to` with this reply subject: `all`, unless it is a repeat.

@@ -10,14 +10,23 @@ use std::fmt::Write;
 
 /// `sha256:` and the digest of `map` in hexadecimal. Variables count as the values they stand for.
 pub fn digest(map: &Map) -> String {
+    hash(map, true)
+}
+
+/// The digest as upstream had it before 2.12.6: without the keys that serve as variables, except in arrays.
+pub fn digest_without_variables(map: &Map) -> String {
+    hash(map, false)
+}
+
+fn hash(map: &Map, with_variables: bool) -> String {
     let mut json = String::new();
-    write_map(&mut json, map);
+    write_map(&mut json, map, with_variables);
     json.push('\n');
     format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(json.as_bytes())))
 }
 
 /// Depth is bounded by the parser's limit on nesting.
-fn write_value(out: &mut String, value: &Value) {
+fn write_value(out: &mut String, value: &Value, with_variables: bool) {
     match &value.kind {
         ValueKind::Bool(b) => out.push_str(if *b { "true" } else { "false" }),
         ValueKind::Integer(n) => push(out, format_args!("{n}")),
@@ -30,16 +39,17 @@ fn write_value(out: &mut String, value: &Value) {
                 if i > 0 {
                     out.push(',');
                 }
-                write_value(out, item);
+                write_value(out, item, true);
             }
             out.push(']');
         }
-        ValueKind::Map(map) => write_map(out, map),
+        ValueKind::Map(map) => write_map(out, map, with_variables),
     }
 }
 
-fn write_map(out: &mut String, map: &Map) {
-    let mut entries: Vec<_> = map.iter().collect();
+fn write_map(out: &mut String, map: &Map, with_variables: bool) {
+    let mut entries: Vec<_> =
+        map.iter().filter(|(_, value)| with_variables || !value.used_as_variable).collect();
     entries.order_by_key(|(key, _)| key.name.as_str());
     out.push('{');
     for (i, (key, value)) in entries.into_iter().enumerate() {
@@ -48,7 +58,7 @@ fn write_map(out: &mut String, map: &Map) {
         }
         write_string(out, &key.name);
         out.push(':');
-        write_value(out, value);
+        write_value(out, value, with_variables);
     }
     out.push('}');
 }

@@ -29,8 +29,10 @@ impl Location {
     /// If it is neither. The text does not repeat it, since it may have a password.
     pub fn parse(url: &str) -> Result<Self, &'static str> {
         let Some(rest) = url.strip_prefix("s3://") else {
-            let folder = (!url.is_empty() && !url.contains("://")).then(|| Self::Folder(url.to_owned()));
-            return folder.ok_or("the url of backups must be s3://bucket/prefix, or the path of a folder");
+            let folder =
+                (!url.is_empty() && !url.contains("://")).then(|| Self::Folder(url.to_owned()));
+            return folder
+                .ok_or("the url of backups must be s3://bucket/prefix, or the path of a folder");
         };
         let rest = rest.trim_end_matches('/');
         let is_name = |name: &str| {
@@ -113,7 +115,9 @@ fn endpoint(item: Item<'_>) -> Result<String, ConfigError> {
     };
     match Url::parse(item.string()?).is_ok_and(is_usable) {
         true => item.text(),
-        false => Err(item.error("endpoint must be a URL such as https://s3.example.com, without a user")),
+        false => {
+            Err(item.error("endpoint must be a URL such as https://s3.example.com, without a user"))
+        }
     }
 }
 

@@ -85,7 +85,13 @@ impl JetStream {
     pub fn new(ctx: Arc<Context>) -> Self {
         let accounts = EnabledAccounts::new(&ctx);
         let disabled = Mutex::new(Rank::JetStream, SortedMap::new());
-        Self { ctx, accounts, disabled, cluster: Mutex::new(Rank::Leaf, None), reloaded: Notify::new() }
+        Self {
+            ctx,
+            accounts,
+            disabled,
+            cluster: Mutex::new(Rank::Leaf, None),
+            reloaded: Notify::new(),
+        }
     }
 
     /// The shared state.

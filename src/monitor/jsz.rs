@@ -7,6 +7,7 @@ use super::meta_cluster::MetaCluster;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
+use crate::jetstream::common::refusals::Refused;
 use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::stream::sourcing::SourceInfo;
@@ -94,6 +95,8 @@ struct StreamDetail {
     ext: Option<StreamExtInfo>,
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    refused: Vec<Refused>,
 }
 
 #[derive(Debug, Serialize)]
@@ -283,8 +286,9 @@ fn stream_detail(
     consumers: &[Arc<Consumer>],
     wanted: &Wanted<'_>,
 ) -> StreamDetail {
-    let StreamInfo { config, created, state, mirror, sources, cluster, ext, backup, .. } =
-        stream.info_with(stream.recent_state());
+    let StreamInfo {
+        config, created, state, mirror, sources, cluster, ext, backup, refused, ..
+    } = stream.info_with(stream.recent_state());
     let (mut direct, mut others) = (Vec::new(), Vec::new());
     // A standalone server leads all its streams.
     let leader =
@@ -322,5 +326,6 @@ fn stream_detail(
         consumer_raft_groups: groups,
         ext,
         backup,
+        refused,
     }
 }

@@ -58,6 +58,30 @@ pub(super) struct Varz {
     token_issuers: Vec<TokenIssuer>,
     #[serde(skip_serializing_if = "Option::is_none")]
     slow_sync_time: Option<u64>,
+    #[serde(skip_serializing_if = "is_zero")]
+    disk_full: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<Backup>,
+}
+
+#[derive(Debug, Serialize)]
+struct Backup {
+    url: String,
+    every: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+impl Backup {
+    fn of(jetstream: &crate::jetstream::Context) -> Option<Self> {
+        let options = jetstream.options.load();
+        let backup = options.backup.as_ref()?;
+        Some(Self {
+            url: backup.location.to_string(),
+            every: super::blocks::nanos(backup.every),
+            error: jetstream.backup_failure.load().as_ref().map(|failure| failure.text.clone()),
+        })
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -306,6 +330,8 @@ pub(super) fn varz(monitor: &Monitor) -> Varz {
         slow_sync_time: (monitor.jetstream()).and_then(|it| {
             it.context().latencies.slow_sync.get().map(|time| super::blocks::nanos(*time))
         }),
+        disk_full: monitor.jetstream().is_some() && ctx.hub.env.space().is_full(),
+        backup: monitor.jetstream().and_then(|it| Backup::of(it.context())),
         tls_cert_not_after: settings
             .tls
             .as_ref()

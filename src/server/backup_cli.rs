@@ -2,7 +2,9 @@
 
 use super::args::Args;
 use crate::auth::nkey::{Kind, PublicKey};
-use crate::backup::{Ahead, Error, Export, Found, Repository, Selection, SeriesName, Summary, parse_time};
+use crate::backup::{
+    Ahead, Error, Export, Found, Repository, Selection, SeriesName, Summary, parse_time,
+};
 use crate::base::fs::{OpenMode, reason};
 use crate::base::sorted::Sort as _;
 use crate::base::tasks::TaskScope;
@@ -91,7 +93,10 @@ async fn run_verb(env: &Env, tasks: &TaskScope, args: &[String]) -> Result<u8, S
 fn options(env: &Env, args: &mut Args) -> Result<BackupOptions, String> {
     if let Some(file) = args.value("c").or(args.value("config")) {
         let (options, _) = crate::config::load(env, file).map_err(|e| e.to_string())?;
-        return options.jetstream.backup.ok_or_else(|| format!("{file} has no jetstream {{ backup }}"));
+        return options
+            .jetstream
+            .backup
+            .ok_or_else(|| format!("{file} has no jetstream {{ backup }}"));
     }
     let url = (!args.words.is_empty()).then(|| args.words.remove(0)).ok_or(USAGE)?;
     let key = env.var("NATS_BACKUP_KEY").unwrap_or_default().into();
@@ -110,7 +115,8 @@ fn second(time: Time) -> String {
 }
 
 fn row(Summary { last, first, deleted, stored_bytes }: &Summary) -> [String; 9] {
-    let shown = |name: &str| if name.is_empty() { "-".to_owned() } else { name.escape_debug().to_string() };
+    let shown =
+        |name: &str| if name.is_empty() { "-".to_owned() } else { name.escape_debug().to_string() };
     let stream = if last.stream.is_empty() { "(JWTs)" } else { &last.stream };
     [
         shown(&last.site),
@@ -126,7 +132,8 @@ fn row(Summary { last, first, deleted, stored_bytes }: &Summary) -> [String; 9] 
 }
 
 fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let width =
+        |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: [usize; N] = std::array::from_fn(width);
     let line = |row: &[String; N]| {
         let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
@@ -170,7 +177,8 @@ impl Command {
             self.progress(&"streams", rows.len(), count);
         }
         rows.order_by_key(|row| [0, 1, 2, 6].map(|column| row[column].clone()));
-        let head = ["SITE", "ACCOUNT", "STREAM", "MESSAGES", "SIZE", "STORED", "FIRST", "LAST", "DELETED"];
+        let head =
+            ["SITE", "ACCOUNT", "STREAM", "MESSAGES", "SIZE", "STORED", "FIRST", "LAST", "DELETED"];
         rows.insert(0, head.map(str::to_owned));
         self.env.print(&table(&rows));
         Ok(())
@@ -193,7 +201,8 @@ impl Command {
     }
 
     async fn export(&mut self, dir: &Path, args: &Args) -> Result<(), Error> {
-        let [site, account, stream] = ["site", "account", "stream"].map(|it| args.value(it).map(str::to_owned));
+        let [site, account, stream] =
+            ["site", "account", "stream"].map(|it| args.value(it).map(str::to_owned));
         if args.is_set("as") && stream.is_none() {
             return Err(Error::Selection("--as needs --stream".to_owned()));
         }
@@ -211,17 +220,27 @@ impl Command {
         for (key, jwt) in self.repository.jwts(&chosen.resolvers).await? {
             let (fs, path) = (self.env.fs(), dir.join(format!("{key}.jwt")));
             if PublicKey::parse_kind(&key, Kind::Account).is_ok() {
-                fs.create_dir_all(dir).and_then(|()| fs.write(&path, &jwt, 0)).map_err(unwritable(&path))?;
+                fs.create_dir_all(dir)
+                    .and_then(|()| fs.write(&path, &jwt, 0))
+                    .map_err(unwritable(&path))?;
             }
         }
         Ok(())
     }
 
-    async fn export_stream(&mut self, found: &Found, dir: &Path, copy_name: Option<&str>) -> Result<(), Error> {
+    async fn export_stream(
+        &mut self,
+        found: &Found,
+        dir: &Path,
+        copy_name: Option<&str>,
+    ) -> Result<(), Error> {
         let (header, fs) = (&found.header, self.env.shared_fs());
         let name = copy_name.unwrap_or(&header.stream);
         if !layout::is_account_name(&header.account) || !layout::is_asset_name(name) {
-            return Err(Error::Selection(format!("{:?} > {name:?} cannot be a folder", header.account)));
+            return Err(Error::Selection(format!(
+                "{:?} > {name:?} cannot be a folder",
+                header.account
+            )));
         }
         let dir = dir.join(&header.account).join(name);
         let (archive, description) = (dir.join("stream.arc.s2"), dir.join("backup.json"));
@@ -230,7 +249,10 @@ impl Command {
         }
         let mut export = Export::begin(&self.repository, found, copy_name).await?;
         let mode = OpenMode { write: true, create: true, truncate: true, ..OpenMode::default() };
-        let file = fs.create_dir_all(&dir).and_then(|()| fs.open(&archive, mode)).map_err(unwritable(&archive))?;
+        let file = fs
+            .create_dir_all(&dir)
+            .and_then(|()| fs.open(&archive, mode))
+            .map_err(unwritable(&archive))?;
         let (mut done, mut len) = (0, 0);
         let written = async {
             while let Some(piece) = export.next().await? {

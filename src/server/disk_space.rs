@@ -22,7 +22,7 @@ impl Server {
     pub(super) async fn watch_space(self, jetstream: Arc<Context>) {
         let (space, log, mut was_full) = (self.0.ctx.hub.env.space(), &self.0.log, false);
         loop {
-            let is_full = !space.admits(0);
+            let is_full = space.is_full();
             match (std::mem::replace(&mut was_full, is_full), is_full) {
                 (false, true) if space.lacks_inodes() && space.free() >= START_ROOM => log.warn(format_args!(
                     "JetStream's disk has no free inodes, so streams in files refuse messages. Delete \

@@ -4,8 +4,8 @@ use super::accounts::account_mappings;
 use super::{Inner, Server, StartError, store_dir};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::blocking_task::BoxFuture;
-use crate::base::{Env, long_step};
 use crate::base::sorted::SortedSet;
+use crate::base::{Env, long_step};
 use crate::config::accounts::AccountOptions;
 use crate::config::options::Options;
 use crate::jetstream::backup::Resolver;
@@ -147,7 +147,9 @@ impl Resolver for Jwts {
     }
 
     fn lacks(&self, account: &str) -> bool {
-        let lacks = |it: Arc<Directory>| it.load(&self.env, account).is_err() && !it.is_deleted(&self.env, account);
+        let lacks = |it: Arc<Directory>| {
+            it.load(&self.env, account).is_err() && !it.is_deleted(&self.env, account)
+        };
         self.directory().is_some_and(lacks)
     }
 

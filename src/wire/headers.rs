@@ -119,6 +119,17 @@ pub fn with_only(block: &[u8], key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     Some(copy)
 }
 
+/// Names the stream and consumer for which a dead letter was replayed. It is the first header, and only servers
+/// write it.
+pub const REPLAY_FOR: &[u8] = b"Nats-Replay-For";
+
+/// The value of [`REPLAY_FOR`]. Each delivery asks, so this does not search.
+#[inline]
+pub fn replay_for(block: &[u8]) -> Option<&[u8]> {
+    let rest = block.strip_prefix(VERSION_LINE)?.strip_prefix(REPLAY_FOR)?.strip_prefix(b": ")?;
+    Some(&rest[..memmem::find(rest, CRLF)?])
+}
+
 /// The block without any line in which a parser could find the header `key`: in any case, amid blanks, or
 /// after a bare CR or LF. Whole lines go, so that no other header comes to begin a line.
 pub(crate) fn without_look_alikes<'a>(block: &'a [u8], key: &[u8]) -> Cow<'a, [u8]> {

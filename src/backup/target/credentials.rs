@@ -64,13 +64,15 @@ impl Source {
         if !options.access_key.is_empty() {
             return Self::Fixed(Some(Credentials::new(&*options.access_key, &*options.secret_key)));
         }
-        if let (Some(key), Some(secret)) = (var("AWS_ACCESS_KEY_ID"), var("AWS_SECRET_ACCESS_KEY")) {
+        if let (Some(key), Some(secret)) = (var("AWS_ACCESS_KEY_ID"), var("AWS_SECRET_ACCESS_KEY"))
+        {
             return Self::Fixed(Some(match var("AWS_SESSION_TOKEN") {
                 Some(token) => Credentials::new_with_token(key, secret, token),
                 None => Credentials::new(key, secret),
             }));
         }
-        let (Some(token_file), Some(role)) = (var("AWS_WEB_IDENTITY_TOKEN_FILE"), var("AWS_ROLE_ARN"))
+        let (Some(token_file), Some(role)) =
+            (var("AWS_WEB_IDENTITY_TOKEN_FILE"), var("AWS_ROLE_ARN"))
         else {
             return Self::Fixed(None);
         };
@@ -117,6 +119,10 @@ impl WebIdentity {
         }
         let assumed = instant_xml::from_str::<Assumed>(&String::from_utf8_lossy(&response.body));
         let given = assumed.map_err(|_| "its answer has none")?.result.credentials;
-        Ok(Credentials::new_with_token(given.access_key_id, given.secret_access_key, given.session_token))
+        Ok(Credentials::new_with_token(
+            given.access_key_id,
+            given.secret_access_key,
+            given.session_token,
+        ))
     }
 }

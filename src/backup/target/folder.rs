@@ -51,7 +51,12 @@ fn write_new(fs: &dyn Fs, path: &Path, aside: &Path, content: &[u8]) -> io::Resu
 impl Folder {
     pub(super) fn new(env: &Env, tasks: &TaskScope, root: &str) -> Self {
         let root = env.absolute(root).unwrap_or_else(|_| root.into());
-        Self { env: env.clone(), tasks: tasks.clone(), root, threads: Semaphore::new(THREADS_MAX).into() }
+        Self {
+            env: env.clone(),
+            tasks: tasks.clone(),
+            root,
+            threads: Semaphore::new(THREADS_MAX).into(),
+        }
     }
 
     async fn run<T: Send + 'static>(

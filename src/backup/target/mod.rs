@@ -30,7 +30,9 @@ impl Target {
     pub fn new(env: &Env, tasks: &TaskScope, options: &BackupOptions) -> Result<Self, Error> {
         Ok(match &options.location {
             Location::Folder(path) => Self::Folder(Folder::new(env, tasks, path)),
-            Location::S3 { bucket, prefix } => Self::S3(S3::new(env, options, bucket, prefix)?.into()),
+            Location::S3 { bucket, prefix } => {
+                Self::S3(S3::new(env, options, bucket, prefix)?.into())
+            }
         })
     }
 

@@ -56,7 +56,8 @@ impl Client {
 fn error_code(response: &Response) -> &str {
     let text = str::from_utf8(&response.body).unwrap_or_default();
     let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
-    let is_word = |code: &&str| code.len() < 64 && code.chars().all(|it| it.is_ascii_alphanumeric());
+    let is_word =
+        |code: &&str| code.len() < 64 && code.chars().all(|it| it.is_ascii_alphanumeric());
     code.map(|(code, _)| code).filter(is_word).unwrap_or_default()
 }
 
@@ -65,7 +66,9 @@ pub(super) fn refusal(response: &Response) -> String {
     let code = error_code(response);
     let hint = match code {
         "PermanentRedirect" | "AuthorizationQueryParametersError" => "; check the region",
-        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" => "; check the credentials",
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" => {
+            "; check the credentials"
+        }
         "AccessDenied" => "; check the credentials, their permissions and this server's clock",
         "NoSuchBucket" => "; create the bucket",
         "NotImplemented" => "; the store must support If-None-Match",
@@ -92,7 +95,10 @@ impl S3 {
         let style = if is_in_path { UrlStyle::Path } else { UrlStyle::VirtualHost };
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
         let credentials = Source::new(env, options, &region);
-        let bucket = endpoint.parse().ok().and_then(|url| Bucket::new(url, style, name.to_owned(), region).ok());
+        let bucket = endpoint
+            .parse()
+            .ok()
+            .and_then(|url| Bucket::new(url, style, name.to_owned(), region).ok());
         let unusable = "the endpoint of S3 must be a URL such as https://s3.example.com";
         let ca_file = or_variable(&options.ca_file, &["AWS_CA_BUNDLE"]).unwrap_or_default();
         let options = TlsOptions { ca_file, ..TlsOptions::default() };
@@ -134,7 +140,9 @@ impl S3 {
             let patience = patience(body.map_or(read_bytes, <[u8]>::len));
             // 409 says that another request for the object is under way.
             let why = match self.client.send(request, patience).await {
-                Ok(it) if matches!(it.status.as_u16(), 408 | 409 | 429 | 500 | 502..=504) => refusal(&it),
+                Ok(it) if matches!(it.status.as_u16(), 408 | 409 | 429 | 500 | 502..=504) => {
+                    refusal(&it)
+                }
                 Ok(response) => return Ok(response),
                 Err(why) => why,
             };
@@ -171,7 +179,9 @@ impl S3 {
         let key = format!("{}{path}", self.prefix);
         let sign = |by: Option<&Credentials>| self.sign(&self.bucket.delete_object(by, &key));
         match self.send((Method::DELETE, None), sign).await? {
-            response if response.status.is_success() || error_code(&response) == "NoSuchKey" => Ok(()),
+            response if response.status.is_success() || error_code(&response) == "NoSuchKey" => {
+                Ok(())
+            }
             response => Err(self.failed(&format!("cannot delete: {}", refusal(&response)))),
         }
     }
@@ -196,7 +206,8 @@ impl S3 {
             let is_new = |next: &Option<String>| next.is_none() || *next != token;
             let page = page.filter(|page| is_new(&page.next_continuation_token));
             let page = page.ok_or_else(|| self.failed("the answer is no list of objects"))?;
-            let name = |key: &str| Some(key.strip_prefix(&prefix)?.trim_end_matches('/').to_owned());
+            let name =
+                |key: &str| Some(key.strip_prefix(&prefix)?.trim_end_matches('/').to_owned());
             let files = page.contents.iter().map(|it| Some((name(&it.key)?, it.size.unwrap_or(0))));
             listed.files.extend(files.flatten());
             listed.folders.extend(page.common_prefixes.iter().filter_map(|it| name(&it.prefix)));

@@ -61,6 +61,8 @@ struct Shared {
     resizing: Mutex<()>,
     /// Bytes that are in a log, and may still have to be written to a stream.
     owed: AtomicU64,
+    /// The size of the last message that found no room, until there is room for it.
+    refused: AtomicU64,
 }
 
 impl Space {
@@ -76,6 +78,7 @@ impl Space {
             missing_files: 0.into(),
             resizing: Mutex::new(Rank::Reserve, ()),
             owed: 0.into(),
+            refused: 0.into(),
         }))
     }
 
@@ -166,6 +169,21 @@ impl Space {
     /// Whether new messages of this size may be taken.
     pub fn admits(&self, bytes: u64) -> bool {
         bytes < self.admitted()
+    }
+
+    /// Notes that a message of this size has found no room.
+    pub fn note_refusal(&self, bytes: u64) {
+        self.0.refused.store(bytes, Relaxed);
+    }
+
+    /// Whether the last message that found no room would still find none. Smaller ones may.
+    pub fn is_full(&self) -> bool {
+        let refused = self.0.refused.load(Relaxed);
+        let has_room = self.admits(refused);
+        if has_room {
+            let _ = self.0.refused.compare_exchange(refused, 0, Relaxed, Relaxed);
+        }
+        !has_room
     }
 
     /// Whether a write that can wait should be made now.

@@ -12,6 +12,7 @@ mod shutdown;
 mod tcp;
 
 pub use mem::MemNet;
+pub use names::asks_dns_first;
 pub(crate) use names::first_to_answer;
 pub use outlet::{Collector, Outlet};
 pub use polling::Polling;

@@ -21,15 +21,31 @@ pub(super) fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         // Callers know a failed look-up by its lack of an error number.
         return ask(host).map_err(|e| io::Error::other(e.to_string()));
     }
-    let read =
-        |path: &str| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
     let listed = listed(&read("/etc/hosts"), host);
-    if !listed.is_empty() {
-        return Ok(listed.into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
+    let listed = Vec::from_iter(listed.into_iter().map(|ip| SocketAddr::new(ip, port)));
+    if !listed.is_empty() && !asks_dns_first() {
+        return Ok(listed);
     }
     ask(host).or_else(|e| {
-        searched(&read("/etc/resolv.conf"), host).iter().find_map(|name| ask(name).ok()).ok_or(e)
+        let found =
+            searched(&read("/etc/resolv.conf"), host).iter().find_map(|name| ask(name).ok());
+        found.or(Some(listed).filter(|listed| !listed.is_empty())).ok_or(e)
     })
+}
+
+fn read(path: &str) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+}
+
+/// Whether this machine's `nsswitch.conf` puts DNS before the hosts file.
+pub fn asks_dns_first() -> bool {
+    has_dns_first(&read("/etc/nsswitch.conf"))
+}
+
+fn has_dns_first(nsswitch_conf: &str) -> bool {
+    let sources = nsswitch_conf.lines().find_map(|line| line.trim_start().strip_prefix("hosts:"));
+    let mut sources = lines(sources.unwrap_or_default()).flatten();
+    sources.find(|source| ["files", "dns"].contains(source)) == Some("dns")
 }
 
 /// The words of each line, without comments.
@@ -117,6 +133,12 @@ mod tests {
         assert_eq!(of("b"), ["10.0.0.1", "::1"]);
         assert_eq!(of("A."), ["10.0.0.1"]);
         assert!(of("c").is_empty() && of("").is_empty());
+    }
+
+    #[test]
+    fn the_order_of_nsswitch_counts() {
+        assert!(has_dns_first("passwd: files\nhosts:\tmdns4 [NOTFOUND=return] dns files\n"));
+        assert!(!has_dns_first("#hosts: dns\nhosts: files dns") && !has_dns_first("hosts: # dns"));
     }
 
     #[test]

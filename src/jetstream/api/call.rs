@@ -138,6 +138,15 @@ impl Call<'_> {
         AdvisoryClient::Here(Box::new(ClientInfo { server, ..info }))
     }
 
+    /// Logs who has asked for a change that has passed its checks. The server's own requests are left out.
+    pub(super) fn log_change(&self, verb: &str, kind: &str, names: &[&str]) {
+        if let Some(who) = self.client().describe() {
+            let (account, names) = (&self.account.account.name, names.join(" > "));
+            let what = crate::base::text::quote(format!("{account} > {names}").as_bytes());
+            self.account.ctx.hub.log.info(format_args!("{who} {verb} the {kind} {what}"));
+        }
+    }
+
     /// The requesting client, in the form that assignments and proposals use.
     pub fn requester(&self) -> Requester {
         let cluster = &self.account.ctx.cluster_name();

@@ -169,6 +169,7 @@ fn create_here(call: &Call<'_>, request: CreateConsumerRequest, is_confirmed: bo
     if let Some(began_ns) = is_mirror.then(|| stream.began_ns()).flatten() {
         call.answer_with(BEGAN, &began_ns.to_string());
     }
+    let old = stream.consumer(consumer_config::name(&config)).map(|consumer| consumer.config());
     let created = stream.create_consumer(config, action, pedantic);
     let (consumer, hold) = created.map_err(|error| {
         if error.err_code != errors::consumer_store_failed("").err_code {
@@ -182,6 +183,9 @@ fn create_here(call: &Call<'_>, request: CreateConsumerRequest, is_confirmed: bo
         errors::consumer_create("error creating store for consumer")
     })?;
     call.hold.set(hold);
+    if let Ok(old) = old {
+        log_change(call, &stream_name, &old, Some(&consumer.config()));
+    }
     Ok(encode_info(&consumer))
 }
 
@@ -257,8 +261,26 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     if let Mode::Clustered(cluster) = &call.mode {
         return propose_delete(cluster, call, &stream, &name);
     }
-    call.account.stream(&stream)?.delete_consumer(&name)?;
+    let stream = call.account.stream(&stream)?;
+    let old = stream.consumer(&name).map(|consumer| consumer.config());
+    stream.delete_consumer(&name)?;
+    if let Ok(old) = old {
+        log_change(call, &stream.name, &old, None);
+    }
     success()
+}
+
+/// Logs that a durable consumer gets a `new` configuration, or is deleted. Applications repeat theirs at each start.
+pub(super) fn log_change(
+    call: &Call<'_>,
+    stream: &str,
+    old: &ConsumerConfig,
+    new: Option<&ConsumerConfig>,
+) {
+    if !old.durable_name.is_empty() && new != Some(old) {
+        let verb = if new.is_some() { "updates" } else { "deletes" };
+        call.log_change(verb, "consumer", &[stream, &old.durable_name]);
+    }
 }
 
 /// The body of a pause request.

@@ -42,6 +42,11 @@ pub(super) fn purge(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(2))?;
     let denied = errors::stream_purge_failed("stream purge not permitted");
     check_open(&stream, stream.config().deny_purge, denied)?;
+    let verb = match request.filter.is_empty() {
+        true => "purges".to_owned(),
+        false => format!("purges {} from", crate::base::text::quote(request.filter.as_bytes())),
+    };
+    call.log_change(&verb, "stream", &[&stream.name]);
     if stream.is_replicated() {
         let PurgeRequest { seq, filter, keep } = request;
         let purge = Purge {

@@ -2,12 +2,12 @@
 //!
 //! The leader of the stream that stores the letters does it. It sends one message at a time, to that
 //! stream alone, and deletes the letter after the ack. The message's id names its letter, so the
-//! stream drops what is sent again after a failure.
+//! stream drops what is sent again after a failure. A header names the consumer, so that others pass over it.
 
 use super::Call;
 use crate::base::json::Decoder;
 use crate::base::{Mono, json};
-use crate::broker::acknowledger::REPEAT_PREFIX;
+use crate::broker::acknowledger::{REPEAT_PREFIX, REPLAY_TOKEN};
 use crate::broker::{Acknowledger, Hears, Replies, Requester};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::consumer::{LETTER_PREFIX, StreamExt, revived_headers};
@@ -59,6 +59,8 @@ struct Replay {
     account: Arc<JsAccount>,
     /// The stream that gets the messages.
     target: Arc<StreamConfig>,
+    /// The consumer that has given them up.
+    consumer: String,
     letters: Arc<Stream>,
     /// The subjects of the consumer's letters; ends with `.>`.
     pattern: String,
@@ -161,9 +163,10 @@ pub(super) fn replay(call: &Call<'_>) -> Answer {
     let replay = Replay {
         arrived: call.request.queued.unwrap_or_else(|| hub.env.clock().now()),
         requester: Requester::new(hub, Hears::Account),
-        inbox: format!("{REPEAT_PREFIX}{}.replay.", hub.rng().letters(16)),
+        inbox: format!("{REPEAT_PREFIX}{}{REPLAY_TOKEN}", hub.rng().letters(16)),
         account,
         target,
+        consumer: call.name(3),
         letters,
         pattern,
         deletions,
@@ -275,7 +278,7 @@ impl Replay {
     async fn store(&self, letter: &StoredMessage) -> Result<(), ApiError> {
         let to = letter.subject().get(self.pattern.len() - 1..).unwrap_or_default();
         let id = format!("replay.{}.{}.{}", self.letters.name, letter.seq, letter.time_ns);
-        let headers = revived_headers(letter.headers(), &id, &self.target);
+        let headers = revived_headers(letter.headers(), &id, &self.target, &self.consumer);
         // Clients can overhear acks, and must not guess the subject of the next one.
         let reply = format!("{}{}", self.inbox, self.account.ctx.hub.rng().letters(12));
         let reply = self.acknowledger(to)?.address(reply.as_bytes());
@@ -313,13 +316,14 @@ impl Replay {
         if renamed.is_some_and(|renamed| renamed != to) {
             return Err(refused(format_args!("its transform would rename {shown} again")));
         }
-        if self.target.retention == RetentionPolicy::Interest && !self.is_wanted(to) {
-            return Err(refused(format_args!("it has no consumer of {shown}, and would drop it")));
+        if self.target.retention != RetentionPolicy::WorkQueue && !self.is_wanted(to) {
+            let name = &self.consumer;
+            return Err(refused(format_args!("it has no consumer {name} that takes {shown}")));
         }
         Ok(target)
     }
 
-    /// Whether a consumer of the target gets messages to `to`.
+    /// Whether the consumer exists and gets messages to `to`.
     fn is_wanted(&self, to: &[u8]) -> bool {
         let wants = |config: &ConsumerConfig| {
             filters(config).next().is_none()
@@ -327,11 +331,11 @@ impl Replay {
         };
         let (account, name) = (&self.account, &self.target.name);
         let Some(node) = account.node() else {
-            let consumers = account.stream(name).map(|it| it.consumers()).unwrap_or_default();
-            return consumers.iter().any(|consumer| wants(&consumer.config()));
+            let consumer = account.stream(name).and_then(|it| it.consumer(&self.consumer));
+            return consumer.is_ok_and(|consumer| wants(&consumer.config()));
         };
         let table = node.table();
         let assigned = table.get(&account.account.name, name);
-        assigned.is_some_and(|it| it.consumers.values().any(|consumer| wants(&consumer.config)))
+        assigned.and_then(|it| it.consumers.get(&self.consumer)).is_some_and(|it| wants(&it.config))
     }
 }

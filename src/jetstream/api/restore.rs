@@ -44,7 +44,9 @@ pub(super) fn restore(call: &Call<'_>) -> Answer {
         if error == errors::STREAM_SUBJECT_OVERLAP { errors::stream_restore(error) } else { error }
     })?;
     let created = Time::from_unix_ns(account.ctx.now_ns());
+    let name = config.name.clone();
     let (answer, restore) = upload::begin(account, config, created, Some(call.client()))?;
+    call.log_change("restores", "stream", &[&name]);
     call.afterwards(async move { restore.run().await.respond() });
     Ok(answer)
 }

@@ -72,6 +72,7 @@ pub(super) fn update(call: &Call<'_>) -> Answer {
     let stream = stream?;
     stream.update(new, false)?;
     account.publish_stream_advisory(&name, Action::Modify);
+    call.log_change("updates", "stream", &[&name]);
     Ok(json::compact(&stream.info()))
 }
 
@@ -83,6 +84,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
         return propose_delete(cluster, call, &name);
     }
     open::delete_stream(call.account, &name)?;
+    call.log_change("deletes", "stream", &[&name]);
     success()
 }
 

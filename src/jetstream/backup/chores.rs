@@ -52,9 +52,13 @@ impl Chores {
             None => self.known.insert(backups.ctx.read_list(FILE)?.into_iter().collect()),
         };
         let has_jwts = backups.resolver.as_ref().is_some_and(|it| it.digest().is_some());
-        let jwts = has_jwts.then(|| jwts_id(known).cloned().unwrap_or_else(|| {
-            StreamId { account: String::new(), stream: String::new(), created_ns: backups.ctx.now_ns() }
-        }));
+        let jwts = has_jwts.then(|| {
+            jwts_id(known).cloned().unwrap_or_else(|| StreamId {
+                account: String::new(),
+                stream: String::new(),
+                created_ns: backups.ctx.now_ns(),
+            })
+        });
         for id in streams.keys().chain(&jwts) {
             known.entry(backups.series_of(id)).or_insert_with(|| {
                 self.is_unsaved = true;
@@ -82,10 +86,16 @@ impl Chores {
     /// that has died.
     async fn erase(&mut self, backups: &Backups) -> Result<(), Error> {
         let pending = &backups.ctx.erasures;
-        let now = pending.streams().into_iter().map(|id| (pending.of(&id), id)).map(|(seqs, id)| (id, seqs));
+        let now = pending
+            .streams()
+            .into_iter()
+            .map(|id| (pending.of(&id), id))
+            .map(|(seqs, id)| (id, seqs));
         for (id, seqs) in std::mem::replace(&mut self.erasures, now.collect()) {
-            let stream = backups.accounts.get(&id.account).and_then(|it| it.stream(&id.stream).ok());
-            let is_led = stream.is_some_and(|it| it.backup.load().is_some() && it.id().as_ref() == Some(&id));
+            let stream =
+                backups.accounts.get(&id.account).and_then(|it| it.stream(&id.stream).ok());
+            let is_led = stream
+                .is_some_and(|it| it.backup.load().is_some() && it.id().as_ref() == Some(&id));
             if !is_led && !pending.of(&id).within(&seqs).is_empty() {
                 backups.repository.erase(&backups.series_of(&id), &seqs).await?;
                 pending.remove(&id, &seqs);
@@ -94,7 +104,11 @@ impl Chores {
         Ok(())
     }
 
-    async fn back_up_jwts(&mut self, backups: &Backups, resolver: &dyn Resolver) -> Result<(), Error> {
+    async fn back_up_jwts(
+        &mut self,
+        backups: &Backups,
+        resolver: &dyn Resolver,
+    ) -> Result<(), Error> {
         let (digest, id) = (resolver.digest(), self.known.as_ref().and_then(jwts_id));
         let Some(name) = id.filter(|_| digest.is_some()).map(|id| backups.series_of(id)) else {
             return Ok(());
@@ -118,7 +132,8 @@ impl Chores {
 
     async fn retire(&mut self, backups: &Backups) -> Result<(), Error> {
         let Some(known) = &mut self.known else { return Ok(()) };
-        let is_gone = |series: &SeriesName, id| !backups.repository.opens(series) || is_deleted(backups, id);
+        let is_gone =
+            |series: &SeriesName, id| !backups.repository.opens(series) || is_deleted(backups, id);
         let gone = known.iter().filter(|(series, id)| is_gone(series, id));
         let gone: SortedSet<_> = gone.map(|(series, _)| series.clone()).collect();
         self.retired.retain(|series, _| gone.contains(series));
@@ -138,7 +153,8 @@ impl Chores {
     async fn list(&mut self, backups: &Backups) -> Result<(), Error> {
         let now = backups.ctx.hub.env.clock().now();
         if self.listed.is_none_or(|listed| now.since(listed) >= LIST_EVERY) {
-            let existing: SortedSet<_> = backups.repository.all_series().await?.into_iter().collect();
+            let existing: SortedSet<_> =
+                backups.repository.all_series().await?.into_iter().collect();
             let jwts = self.known.as_ref().and_then(jwts_id).map(|id| backups.series_of(id));
             self.jwts.take_if(|_| jwts.is_some_and(|series| !existing.contains(&series)));
             self.existing = self.listed.replace(now).map(|_| existing);
@@ -159,15 +175,20 @@ fn is_deleted(backups: &Backups, id: &StreamId) -> bool {
     };
     let Some(account) = backups.accounts.get(&id.account) else { return false };
     if backups.ctx.is_clustered() {
-        return account.node().filter(|node| node.is_live() && node.is_current()).is_some_and(|node| {
-            node.stream(&id.account, &id.stream).is_none_or(|it| is_other(it.created, &it.config))
-        });
+        return account.node().filter(|node| node.is_live() && node.is_current()).is_some_and(
+            |node| {
+                node.stream(&id.account, &id.stream)
+                    .is_none_or(|it| is_other(it.created, &it.config))
+            },
+        );
     }
     // An account has subscriptions from the time that its streams are open, until it stops them.
     let is_serving = || account.endpoint().subs_len() > 0;
     let is_absent = || match account.stream(&id.stream) {
         Ok(stream) => is_other(stream.created, &stream.config()),
-        Err(error) => error == errors::STREAM_NOT_FOUND && !account.lost_streams.lock().contains(&id.stream),
+        Err(error) => {
+            error == errors::STREAM_NOT_FOUND && !account.lost_streams.lock().contains(&id.stream)
+        }
     };
     is_serving() && is_absent() && is_serving()
 }

@@ -189,7 +189,8 @@ impl Backups {
         for tick in 0_u64.. {
             let streams = self.streams();
             led.retain(|id, Led { stream, .. }| {
-                let stays = stream.leads() && streams.get(id).is_some_and(|it| Arc::ptr_eq(it, stream));
+                let stays =
+                    stream.leads() && streams.get(id).is_some_and(|it| Arc::ptr_eq(it, stream));
                 if !stays {
                     stream.backup.store(None);
                 }
@@ -216,7 +217,8 @@ impl Backups {
                     self.spawn(async move { cursor.run(&backups, (&id, &stream), tick).await });
                 }
             }
-            let of_streams = led.values().find_map(|it| it.stream.backup.load().as_ref()?.failure.clone());
+            let of_streams =
+                led.values().find_map(|it| it.stream.backup.load().as_ref()?.failure.clone());
             let store_failure = store_failure.map(|text| Error::Stream(text).into());
             report(&self.ctx, of_streams.or_else(|| chores_failure.clone()).or(store_failure));
             due = due.after(self.options.every / TICKS).max(clock.now());

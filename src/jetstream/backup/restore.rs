@@ -6,7 +6,8 @@ use crate::backup::{Ahead, Error, Export, Found, Selection, parse_time};
 use crate::base::json::{self, Decoder, is_zero};
 use crate::broker::batch::Publisher;
 use crate::broker::{
-    Account, Arrival, Endpoint, Hears, Post, Posts, Requester, ScopedSubscription, Sender, Service, Subscription, service,
+    Account, Arrival, Endpoint, Hears, Post, Posts, Requester, ScopedSubscription, Sender, Service,
+    Subscription, service,
 };
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::AdvisoryClient;
@@ -82,9 +83,16 @@ impl Requests {
         let system = backups.ctx.system.clone()?;
         let requests = Arc::new_cyclic(|me: &Weak<Self>| {
             let endpoint = service::endpoint(&backups.ctx.hub, me.clone());
-            let subscription = Subscription::new(Arc::downgrade(&endpoint), SUBJECT, b"backup", b"1");
+            let subscription =
+                Subscription::new(Arc::downgrade(&endpoint), SUBJECT, b"backup", b"1");
             let subscription = Arc::new(subscription.preferred());
-            Self { backups: backups.clone(), system, endpoint, subscription, running: Arc::default() }
+            Self {
+                backups: backups.clone(),
+                system,
+                endpoint,
+                subscription,
+                running: Arc::default(),
+            }
         });
         requests.system.sublist.insert(requests.subscription.clone()).expect("a valid subject");
         Some(requests)
@@ -109,21 +117,31 @@ impl Service for Requests {
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
-        for arrival in arrivals.iter().filter(|it| it.sender(by) == Sender::Connection && !it.reply.is_empty()) {
+        for arrival in
+            arrivals.iter().filter(|it| it.sender(by) == Sender::Connection && !it.reply.is_empty())
+        {
             let strict = Decoder { strict: true, ..Decoder::default() };
-            let begun = strict.decode(arrival.payload).map_err(errors::invalid_json).and_then(|request| {
-                let busy = |_| errors::stream_restore("this server is restoring already; ask again later");
-                Ok((request, self.running.clone().try_lock_owned().map_err(busy)?))
-            });
+            let begun =
+                strict.decode(arrival.payload).map_err(errors::invalid_json).and_then(|request| {
+                    let busy = |_| {
+                        errors::stream_restore("this server is restoring already; ask again later")
+                    };
+                    Ok((request, self.running.clone().try_lock_owned().map_err(busy)?))
+                });
             let (request, running) = match begun {
                 Ok(begun) => begun,
                 Err(error) => {
-                    self.respond(arrival.reply, &Response { error: Some(error), ..Response::default() }, posts);
+                    self.respond(
+                        arrival.reply,
+                        &Response { error: Some(error), ..Response::default() },
+                        posts,
+                    );
                     continue;
                 }
             };
             let client = by.connection().and_then(|from| from.owner());
-            let client = client.and_then(|owner| AdvisoryClient::Here(Box::new(owner.info())).describe());
+            let client =
+                client.and_then(|owner| AdvisoryClient::Here(Box::new(owner.info())).describe());
             let (requests, reply) = (self.clone(), arrival.reply.to_vec());
             self.backups.spawn(async move {
                 let backups = &requests.backups;
@@ -131,7 +149,11 @@ impl Service for Requests {
                 backups.ctx.hub.log.info(format_args!("{who} restores from backups"));
                 let mut response = Response::default();
                 if let Err(error) = Box::pin(backups.restore(request, &mut response)).await {
-                    backups.ctx.hub.log.warn(format_args!("Restoring from backups has failed: {error}"));
+                    backups
+                        .ctx
+                        .hub
+                        .log
+                        .warn(format_args!("Restoring from backups has failed: {error}"));
                     response.error = Some(errors::stream_restore(error));
                 }
                 drop(running);
@@ -148,14 +170,19 @@ fn refused(text: impl Into<String>) -> Error {
 }
 
 impl Backups {
-    async fn restore(self: &Arc<Self>, request: Request, response: &mut Response) -> Result<(), Error> {
+    async fn restore(
+        self: &Arc<Self>,
+        request: Request,
+        response: &mut Response,
+    ) -> Result<(), Error> {
         let Request { site, account, stream, at, copy_name } = request;
         if stream.is_some() && account.is_none() || copy_name.is_some() && stream.is_none() {
             return Err(refused("\"as\" needs \"stream\", and that needs \"account\""));
         }
         let at_ns = at.map(|at| parse_time(&at, self.ctx.now_ns())).transpose().map_err(refused)?;
         let is_named = stream.is_some();
-        let selection = Selection { site: site.or_else(|| Some(self.site())), account, stream, at_ns };
+        let selection =
+            Selection { site: site.or_else(|| Some(self.site())), account, stream, at_ns };
         let chosen = self.repository.choose(&selection).await?;
         response.warnings = chosen.warnings;
         let mut errors = chosen.errors;
@@ -164,8 +191,10 @@ impl Backups {
         let mut restores = Ahead::new(&self.tasks, chosen.streams, move |found: Found| {
             let (backups, name) = (backups.clone(), copy_name.clone());
             async move {
-                let restored = Box::pin(backups.restore_stream(&found, name.as_deref(), is_named)).await;
-                restored.map_err(|error| Error::Stream(format!("{}: {error}", found.header.label())))
+                let restored =
+                    Box::pin(backups.restore_stream(&found, name.as_deref(), is_named)).await;
+                restored
+                    .map_err(|error| Error::Stream(format!("{}: {error}", found.header.label())))
             }
         });
         while let Some(outcome) = restores.next().await {
@@ -177,7 +206,9 @@ impl Backups {
 
     /// Pushes the JWTs that the resolver lacks.
     async fn restore_jwts(&self, runs: &[Found]) -> Result<(), Error> {
-        let (Some(resolver), Some(system)) = (&self.resolver, &self.ctx.system) else { return Ok(()) };
+        let (Some(resolver), Some(system)) = (&self.resolver, &self.ctx.system) else {
+            return Ok(());
+        };
         let (client, mut outcome) = (Client::new(self, system), Ok(()));
         for (key, jwt) in self.repository.jwts(runs).await? {
             if resolver.lacks(&key) {
@@ -190,10 +221,13 @@ impl Backups {
     }
 
     async fn account(&self, name: &str) -> Result<Arc<JsAccount>, Error> {
-        if let Some(resolver) = self.resolver.clone().filter(|_| self.accounts.get(name).is_none()) {
+        if let Some(resolver) = self.resolver.clone().filter(|_| self.accounts.get(name).is_none())
+        {
             resolver.load(name.to_owned()).await;
         }
-        self.accounts.get(name).ok_or_else(|| refused("the account has no JetStream on this server"))
+        self.accounts
+            .get(name)
+            .ok_or_else(|| refused("the account has no JetStream on this server"))
     }
 
     /// `None` for a stream that exists, unless it `is_named`.
@@ -213,12 +247,16 @@ impl Backups {
             None => account.stream(name).is_ok(),
         };
         if exists {
-            let text = format!("the stream {name} exists; delete it, or restore a copy \"as\" another name");
+            let text = format!(
+                "the stream {name} exists; delete it, or restore a copy \"as\" another name"
+            );
             return if is_named { Err(refused(text)) } else { Ok(None) };
         }
         let mut export = Export::begin(&self.repository, found, copy_name).await?;
         let client = Client::new(self, &account.account);
-        let begun = client.ask(&format!("$JS.API.STREAM.RESTORE.{name}"), &export.request, PATIENCE).await?;
+        let begun = client
+            .ask(&format!("$JS.API.STREAM.RESTORE.{name}"), &export.request, PATIENCE)
+            .await?;
         let to = Some(begun.deliver_subject).filter(|to| to.starts_with("$JS.SNAPSHOT.RESTORE."));
         let to = to.ok_or_else(|| refused("the answer to STREAM.RESTORE is not JetStream's"))?;
         let sent = client.send(&mut export, &to).await;
@@ -242,14 +280,16 @@ struct Client<'a> {
 impl<'a> Client<'a> {
     fn new(backups: &'a Backups, account: &'a Arc<Account>) -> Self {
         let hub = &backups.ctx.hub;
-        let (requester, inbox) = (Requester::new(hub, Hears::Account), format!("$JSC.R.{}", hub.rng().letters(16)));
+        let (requester, inbox) =
+            (Requester::new(hub, Hears::Account), format!("$JSC.R.{}", hub.rng().letters(16)));
         let _replies = requester.listen(account, &format!("{inbox}.*"));
         Self { backups, account, requester, inbox, _replies }
     }
 
     async fn ask(&self, to: &str, payload: &[u8], patience: Duration) -> Result<Answer, Error> {
         let (hub, account) = (&self.backups.ctx.hub, self.account);
-        let mut replies = self.requester.expect(format!("{}.{}", self.inbox, hub.rng().letters(12)));
+        let mut replies =
+            self.requester.expect(format!("{}.{}", self.inbox, hub.rng().letters(12)));
         let (subject, reply) = (to.as_bytes(), replies.subject());
         let request = Post { account, to: subject, subject, reply, headers: b"", payload };
         service::publish(hub, self.requester.endpoint(), |posts| posts.post(&request));
@@ -266,7 +306,9 @@ impl<'a> Client<'a> {
     async fn send(&self, export: &mut Export, to: &str) -> Result<(), Error> {
         loop {
             let next = self.backups.ctx.hub.env.clock().timeout(FILL_AFTER, export.next()).await;
-            let Some(piece) = next.unwrap_or_else(|| Ok(Some(Export::filler())))? else { return Ok(()) };
+            let Some(piece) = next.unwrap_or_else(|| Ok(Some(Export::filler())))? else {
+                return Ok(());
+            };
             for chunk in piece.chunks(CHUNK_BYTES) {
                 self.ask(to, chunk, PATIENCE).await?;
             }

@@ -63,13 +63,19 @@ struct Run<'a> {
 
 impl Cursor {
     /// Backs a stream up, and updates its status.
-    pub async fn run(&mut self, backups: &Backups, (id, stream): (&StreamId, &Arc<Stream>), tick: u64) {
+    pub async fn run(
+        &mut self,
+        backups: &Backups,
+        (id, stream): (&StreamId, &Arc<Stream>),
+        tick: u64,
+    ) {
         let turn = backups.turns.acquire().await.ok();
         let mut run = Run { backups, id, stream, turn, captured: None };
         let outcome = Box::pin(self.advance(&mut run)).await;
         let is_overtaken = matches!(outcome, Err(Unfinished::Failed(Error::Overtaken)));
         // A former leader, or a write whose answer was lost, explains one conflict.
-        let is_passing = matches!(outcome, Err(Unfinished::NotLeader)) || is_overtaken && !self.was_overtaken;
+        let is_passing =
+            matches!(outcome, Err(Unfinished::NotLeader)) || is_overtaken && !self.was_overtaken;
         if is_passing || is_overtaken {
             self.series = None;
         }
@@ -98,7 +104,8 @@ impl Cursor {
         let series = match self.series.take().filter(|(_, opened_in)| *opened_in == term) {
             Some((series, _)) => series,
             None => {
-                let mut series = Series::open(&backups.repository, name.clone(), backups.options.keep).await?;
+                let mut series =
+                    Series::open(&backups.repository, name.clone(), backups.options.keep).await?;
                 if let Some((seq, time_ns)) = run.read(stream.last_among(&series.stored())).await? {
                     series.expect_message(seq, time_ns).await?;
                 }
@@ -122,7 +129,10 @@ impl Run<'_> {
     }
 
     fn unreadable(&self, why: impl std::fmt::Display) -> Error {
-        Error::Stream(format!("stream '{} > {}' cannot be read: {why}", self.id.account, self.id.stream))
+        Error::Stream(format!(
+            "stream '{} > {}' cannot be read: {why}",
+            self.id.account, self.id.stream
+        ))
     }
 
     /// The result of reading the store. The next run must not meet the same damage.
@@ -158,14 +168,17 @@ impl Run<'_> {
                 let StreamState { messages, bytes, .. } = increment.state;
                 let (account, stream) = (self.id.account.clone(), self.id.stream.clone());
                 let (time, site) = (captured.0, self.backups.site());
-                let header = Header { time, site, account, stream, messages, bytes, ..Header::default() };
+                let header =
+                    Header { time, site, account, stream, messages, bytes, ..Header::default() };
                 series.commit(header, documents.clone()).await?;
             } else if is_bounded {
                 // Parts would never catch up with publishers that are faster than the target.
                 is_bounded = increment.left < std::mem::replace(&mut left, increment.left);
                 self.let_others_pass().await;
             } else {
-                return Err(self.unreadable("its blocks do not have the messages that it lists").into());
+                return Err(self
+                    .unreadable("its blocks do not have the messages that it lists")
+                    .into());
             }
         }
         self.captured = Some(captured);
@@ -273,7 +286,11 @@ impl Run<'_> {
                 let consumers = assigned.flat_map(|assigned| assigned.consumers.values());
                 consumers.for_each(|it| add(&it.name, it.created, &it.config));
             }
-            None => self.stream.consumers().iter().for_each(|it| add(&it.name, it.created, &it.config())),
+            None => self
+                .stream
+                .consumers()
+                .iter()
+                .for_each(|it| add(&it.name, it.created, &it.config())),
         }
         all
     }

@@ -89,7 +89,10 @@ impl Erasures {
 
 impl Context {
     /// Reads a list that backups keep in the store. A damaged file is reported, and counts as empty. Blocks.
-    pub(in crate::jetstream) fn read_list<T: DeserializeOwned>(&self, name: &str) -> Result<Vec<T>, String> {
+    pub(in crate::jetstream) fn read_list<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Vec<T>, String> {
         let path = self.dir.join(SCRATCH).join(name);
         match self.hub.env.fs().read(&path) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -105,9 +108,15 @@ impl Context {
     }
 
     /// Durably replaces such a list. Blocks.
-    pub(in crate::jetstream) fn write_list(&self, name: &str, list: &impl Serialize) -> Result<(), String> {
+    pub(in crate::jetstream) fn write_list(
+        &self,
+        name: &str,
+        list: &impl Serialize,
+    ) -> Result<(), String> {
         let (fs, dir) = (self.hub.env.fs(), self.dir.join(SCRATCH));
-        let written = fs.create_dir_all(&dir).and_then(|()| fs.replace(&dir.join(name), &json::compact(list), 0));
+        let written = fs
+            .create_dir_all(&dir)
+            .and_then(|()| fs.replace(&dir.join(name), &json::compact(list), 0));
         written.map_err(|e| format!("cannot write {}: {}", dir.join(name).display(), reason(&e)))
     }
 }

@@ -5,6 +5,7 @@
 //! | [`account`] | what the streams and requests of one account share |
 //! | [`context`] | what all of JetStream on a server shares |
 //! | [`deadlines`] | the timers of streams, consumers and groups |
+//! | [`erasures`] | the erased messages that backups still have |
 //! | [`errors`] | the errors of the API |
 //! | [`events`] | advisories under `$JS.EVENT.` |
 //! | [`footprint`] | what streams in memory really take |
@@ -16,6 +17,7 @@
 //! | [`overhead`] | an account's budget for memory beside its messages |
 //! | [`policy`] | how MQTT's streams differ from others |
 //! | [`questions`] | other servers' questions about streams and consumers |
+//! | [`refusals`] | the messages that a stream has refused, by cause |
 //! | [`request`] | API requests and their queues |
 //! | [`requester`] | the client behind a request |
 //! | [`reservations`] | bytes that streams have reserved |
@@ -38,6 +40,7 @@ pub mod metadata;
 pub mod overhead;
 pub mod policy;
 pub mod questions;
+pub mod refusals;
 pub mod request;
 pub mod requester;
 pub mod reservations;

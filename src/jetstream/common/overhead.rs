@@ -18,6 +18,8 @@ const MIB: usize = 1 << 20;
 const FLOOR_SHARE: usize = 16;
 /// The log names each kind of an account at most once in this time.
 const WARN_EVERY: Duration = Duration::from_secs(60);
+/// What each error about the budget calls it.
+pub(super) const BUDGET: &str = "overhead budget";
 
 /// What the memory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -254,12 +256,11 @@ impl AccountContext {
         let size = |bytes: usize| friendly_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
         let (what, ceiling) = (RULES[kind as usize].what, self.overhead.ceiling(kind));
         match self.overhead.limit().filter(|_| self.overhead.allowance(kind) < ceiling) {
-            Some(limit) => format!(
-                "{what} exceed the account's overhead budget of {} (max_overhead)",
-                size(limit)
-            ),
+            Some(limit) => {
+                format!("{what} exceed the account's {BUDGET} of {} (max_overhead)", size(limit))
+            }
             None => format!(
-                "{what} exceed {}, the most that they take of an account's overhead budget",
+                "{what} exceed {}, the most that they take of an account's {BUDGET}",
                 size(ceiling)
             ),
         }

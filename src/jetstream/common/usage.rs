@@ -144,6 +144,9 @@ impl AccountContext {
         };
         if grown + size > self.disk_room(stream) {
             let other = self.full_replica(stream);
+            if other.is_none() {
+                self.ctx.hub.env.space().note_refusal(size);
+            }
             return Err(errors::disk_full(other.as_ref().unwrap_or(&self.ctx.identity.name)));
         }
         let log = &self.ctx.hub.log;

@@ -6,7 +6,8 @@ use crate::wire::headers;
 
 /// What follows `Nats-` in the headers that were orders for the first time that the message was
 /// published. Now they would refuse, divert or repeat it, or remove other messages.
-const SPENT: [&[u8]; 13] = [
+const SPENT: [&[u8]; 14] = [
+    b"Replay-For",
     b"Msg-Id",
     b"Author-May",
     b"Expected-",
@@ -27,11 +28,13 @@ fn after<'a>(key: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     start.eq_ignore_ascii_case(prefix).then_some(rest)
 }
 
-/// The header block with which the message of a `letter` goes back into `stream`, under a new `id`.
+/// The header block with which the message of a `letter` goes back into `stream`, under a new `id`, for
+/// `consumer`.
 pub(in crate::jetstream) fn revived_headers(
     letter: &[u8],
     id: &str,
     stream: &StreamConfig,
+    consumer: &str,
 ) -> Vec<u8> {
     let ([dlq, nats], mut block) = (PREFIXES, Vec::new());
     let has_prefix = |key: &[u8]| PREFIXES.iter().any(|prefix| after(key, prefix).is_some());
@@ -39,6 +42,11 @@ pub(in crate::jetstream) fn revived_headers(
         SPENT.iter().any(|spent| after(name, spent).is_some())
             || name == b"TTL" && !stream.allow_msg_ttl
     };
+    headers::append(
+        &mut block,
+        headers::REPLAY_FOR,
+        format!("{}.{consumer}", stream.name).as_bytes(),
+    );
     headers::append(&mut block, b"Nats-Msg-Id", id.as_bytes());
     for line in letter.split(|byte| *byte == b'\n').skip(1) {
         let Some(colon) = memchr::memchr(b':', line) else { continue };

@@ -169,6 +169,7 @@ impl Group {
                 state.uncommitted.clear();
                 state.in_flight = None;
                 state.leader_since = leading.then_some(now_ns);
+                state.unplanned_elections += u64::from(leading && !state.core.has_succeeded());
                 self.stay(now, super::balance::STAYS_ELECTED);
                 self.led_term.store(if leading { term } else { 0 }, Ordering::Release);
                 state.events.add(Event::Leader { leader, leading, term });

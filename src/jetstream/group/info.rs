@@ -32,6 +32,9 @@ pub struct ClusterInfo {
     /// When the leader was elected; only the leader reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_since: Option<Time>,
+    /// Whether the leader before it has handed over; only the leader reports it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub handed_over: bool,
     /// Whether Raft traffic uses the system account.
     #[serde(skip_serializing_if = "is_zero")]
     pub system_account: bool,
@@ -99,6 +102,7 @@ impl Node {
             raft_group: assigned.name.clone(),
             leader: self.leader_name(&status),
             leader_since: status.leader_since.map(Time::from_unix_ns),
+            handed_over: status.is_handed_over,
             system_account: group.traffic_account().is_system,
             traffic_account: group.traffic_account().name.clone(),
             replicas,

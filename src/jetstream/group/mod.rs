@@ -230,6 +230,8 @@ struct State {
     /// The inbox of the current catch-up.
     inbox: Option<(Inbox, Arc<Subscription>)>,
     leader_since: Option<i64>,
+    /// How often this member was elected without a hand-over.
+    unplanned_elections: u64,
     /// When this process wrote the last snapshot, nanoseconds since the Unix epoch.
     snapshot_at: Option<i64>,
     snapshot_took: std::time::Duration,
@@ -355,6 +357,7 @@ impl Group {
                     timer: None,
                     inbox: None,
                     leader_since: None,
+                    unplanned_elections: 0,
                     snapshot_at: None,
                     snapshot_took: std::time::Duration::ZERO,
                     compaction: Default::default(),

@@ -17,6 +17,10 @@ pub struct Status {
     pub leader: Option<PeerId>,
     /// When this server began to lead, in nanoseconds since the Unix epoch.
     pub leader_since: Option<i64>,
+    /// Whether it leads because the leader before it has handed over.
+    pub is_handed_over: bool,
+    /// How often it was elected without a hand-over.
+    pub unplanned_elections: u64,
     /// When this status was taken.
     pub now: Mono,
     /// The log can be written, and the group was not left.
@@ -143,6 +147,8 @@ impl Group {
             id: core.id(),
             leader: core.leader(),
             leader_since: state.leader_since,
+            is_handed_over: state.leader_since.is_some() && state.core.has_succeeded(),
+            unplanned_elections: state.unplanned_elections,
             is_leader: core.is_leader(),
             is_current: core.is_current(now),
             is_healthy: core.is_healthy(now),

@@ -102,13 +102,15 @@ impl Stream {
         let bound = |max| if is_bounded { max } else { usize::MAX };
         let (taken, messages) = match store {
             Store::Memory(store) => {
-                let copies = memory::Frozen::copy(&mut **store, &wanted, bound(COPIED_FROM_MEMORY))?;
+                let copies =
+                    memory::Frozen::copy(&mut **store, &wanted, bound(COPIED_FROM_MEMORY))?;
                 (copies.messages(), Messages::Memory(copies.into()))
             }
             Store::File(store) => {
                 let (seqs_max, bytes_max) = COPIED_FROM_FILES;
                 let is_near = wanted.bounds().is_none_or(|(first, last)| last - first < seqs_max);
-                let copies = is_near.then(|| memory::Frozen::copy(&mut **store, &wanted, bytes_max));
+                let copies =
+                    is_near.then(|| memory::Frozen::copy(&mut **store, &wanted, bytes_max));
                 match copies.transpose()?.filter(|copies| copies.messages() == wanted.len()) {
                     Some(copies) => (copies.messages(), Messages::Memory(copies.into())),
                     None => {
@@ -126,7 +128,10 @@ impl Stream {
     ///
     /// # Errors
     /// If that cannot be read.
-    pub(in crate::jetstream) fn last_among(&self, seqs: &Gaps) -> Result<Option<(u64, i64)>, StoreError> {
+    pub(in crate::jetstream) fn last_among(
+        &self,
+        seqs: &Gaps,
+    ) -> Result<Option<(u64, i64)>, StoreError> {
         let (store, mut message) = (&mut self.lock().store, StoredMessage::default());
         let Some((_, seq)) = store.held().within(seqs).bounds() else { return Ok(None) };
         store.get_mut().load(seq, &mut message).map(|()| Some((seq, message.time_ns)))

@@ -4,6 +4,7 @@ use super::ingest::RateInfo;
 use super::sourcing::SourceInfo;
 use super::{BackupStatus, JsAccount, Stream};
 use crate::base::json;
+use crate::jetstream::common::refusals::Refused;
 use crate::jetstream::events::Action;
 use crate::jetstream::group::extensions::log_extensions;
 use crate::jetstream::group::info::ClusterInfo;
@@ -42,6 +43,9 @@ pub struct StreamInfo {
     /// Its backups, if this server makes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+    /// The messages that it has refused on this server, but for conditions that were not met.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<Refused>,
 }
 
 /// The state of a stream's extensions.
@@ -115,6 +119,7 @@ impl Stream {
             ts: Time::from_unix_ns(self.ctx.now_ns()),
             ext: self.ext_info(),
             backup: self.backup.load().as_deref().cloned(),
+            refused: self.refusals.troubles(),
         }
     }
 

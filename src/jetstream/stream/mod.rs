@@ -29,8 +29,8 @@
 //! The server's log makes its writes durable: as entries of its Raft group, or else as they are.
 
 pub mod account;
-pub(in crate::jetstream) mod configure;
 mod backup;
+pub(in crate::jetstream) mod configure;
 mod consumers;
 mod erase;
 mod filter_index;
@@ -62,6 +62,7 @@ use crate::base::disk::DiskUse;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedSet;
 use crate::broker::{Endpoint, Service, service};
+use crate::jetstream::common::refusals::Refusals;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
@@ -127,6 +128,8 @@ pub struct Stream {
     last_state: Mutex<StreamState>,
     /// The first consumer that has failed an assertion. Health checks must not wait for `consumers`.
     pub aborted_consumer: OnceLock<String>,
+    /// The messages that it has refused.
+    pub refusals: Refusals,
     /// How its backups go, while this server makes them.
     pub backup: ArcSwapOption<BackupStatus>,
     /// The bytes currently charged to the account.
@@ -188,6 +191,7 @@ impl Stream {
             caught_up: AtomicBool::new(false),
             files_use: account.ctx.hub.env.disk().new_lock(),
             syncs: OnceLock::new(),
+            refusals: Refusals::default(),
             backup: ArcSwapOption::empty(),
             replica: ArcSwapOption::empty(),
         });

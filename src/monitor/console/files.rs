@@ -46,6 +46,7 @@ const FILES: &[(&str, &[u8])] = files![
     "screens/mqtt.js",
     "screens/objects.js",
     "screens/overview.js",
+    "screens/restore.js",
     "screens/server.js",
     "screens/servers.js",
     "screens/stream.js",

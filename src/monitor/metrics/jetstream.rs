@@ -18,6 +18,7 @@ pub fn write(assets: &Assets, text: &mut Text) {
     };
     let rows: Rows<_> = assets.streams().map(|one| (labelled(one), one.1)).collect();
     streams(&rows, text);
+    refusals(&rows, text);
     origins(&rows, text);
     backups(ctx, &rows, text);
     consumers(&rows, ctx.now_ns(), text);
@@ -35,7 +36,7 @@ fn limits(ctx: &Context, text: &mut Text) {
         text.gauge(&format!("nats_jetstream_{name}_bytes"), help, bytes.max(0));
     }
     let help = "1 while streams in files refuse messages for lack of room on the disk.";
-    text.gauge("nats_jetstream_disk_full", help, !ctx.hub.env.space().admits(0));
+    text.gauge("nats_jetstream_disk_full", help, ctx.hub.env.space().is_full());
 }
 
 fn latencies(ctx: &Context, text: &mut Text) {
@@ -145,6 +146,22 @@ fn extensions_off<'a>(
     text.table(&rows).gauge(name, help, |applies| *applies);
 }
 
+/// A series begins with its first refusal, which `increase` would miss. So alerts use the time.
+fn refusals(streams: &Rows<&StreamFigures>, text: &mut Text) {
+    let mut rows = Rows::new();
+    for (labels, s) in streams {
+        let all = s.stream.refusals.all().into_iter();
+        rows.extend(all.map(|it| (labels.with(&[("cause", it.cause.name())]), it)));
+    }
+    let mut t = text.table(&rows);
+    t.counter("nats_stream_refused_messages_total", "Messages that it has refused.", |it| {
+        it.messages
+    });
+    t.gauge("nats_stream_last_refusal_time_seconds", "When it last refused one.", |it| {
+        super::seconds(it.time.unix_ns())
+    });
+}
+
 /// Only a stream's leader backs it up.
 fn backups(ctx: &Context, streams: &Rows<&StreamFigures>, text: &mut Text) {
     let every = ctx.options.load().backup.as_ref().map(|backup| backup.every);
@@ -154,7 +171,8 @@ fn backups(ctx: &Context, streams: &Rows<&StreamFigures>, text: &mut Text) {
     let rows = Rows::from_iter(failure.map(|it| (Labels::new(&[("cause", it.cause)]), true)));
     let help = "1 while backups fail on this server; otherwise absent.";
     text.table(&rows).gauge("nats_jetstream_backup_failing", help, |fails| *fails);
-    let (now, help) = (ctx.hub.env.clock().now(), "Time since its backup had all that the stream had.");
+    let (now, help) =
+        (ctx.hub.env.clock().now(), "Time since its backup had all that the stream had.");
     text.table(streams).gauge("nats_stream_backup_age_seconds", help, |s| {
         s.stream.backup.load().as_ref().map(|status| now.since(status.since))
     });

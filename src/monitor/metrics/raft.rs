@@ -83,6 +83,8 @@ impl Groups {
         t.gauge("nats_raft_has_leader", "1 if it knows the leader.", |g| g.leader.is_some());
         t.gauge("nats_raft_members", "The size of the group.", |g| g.size);
         t.gauge("nats_raft_term", "The term, which each election increases.", |g| g.term);
+        let help = "Elections that this server has won without a hand-over.";
+        t.counter("nats_raft_unplanned_elections_total", help, |g| g.unplanned_elections);
         t.gauge("nats_raft_commit_index", "The last committed entry.", |g| g.commit);
         t.gauge("nats_raft_applied_index", "The last entry applied here.", |g| g.applied);
         t.gauge("nats_raft_log_bytes", "The size of the log.", |g| g.log.bytes);

@@ -49,6 +49,7 @@ fn server(monitor: &Monitor, text: &mut Text) {
         ("server_id", &info.server_id),
         ("server_name", &info.server_name),
         ("version", &info.version),
+        ("release", env!("CARGO_PKG_VERSION")),
     ]);
     let help = "Always 1. The labels describe the server.";
     text.table(&[(labels, ())]).gauge("nats_server_info", help, |()| true);

@@ -72,6 +72,11 @@ impl Core {
         self.chosen
     }
 
+    /// Whether this member's last term as the leader began with a hand-over.
+    pub fn has_succeeded(&self) -> bool {
+        self.led_as_chosen
+    }
+
     /// Campaigns as the leader's successor.
     pub(super) fn campaign_as_successor(&mut self, now: Mono) {
         self.chosen = true;

@@ -247,7 +247,7 @@ impl Core {
     /// Becomes the leader and appends the peer state as the term's first entry. If some members are
     /// still unknown, the voters are added, since nothing could commit without them.
     pub(super) fn lead(&mut self, now: Mono, voters: &[PeerId]) {
-        self.chosen = false;
+        self.led_as_chosen = std::mem::take(&mut self.chosen);
         self.set_leader(Some(self.id));
         self.contacts.values_mut().for_each(|contact| contact.matched = 0);
         self.role = Role::Leader(Leading {

@@ -186,6 +186,8 @@ pub struct Core {
     silent_until: Option<Mono>,
     /// Whether the previous leader transferred leadership to this member.
     chosen: bool,
+    /// Whether it was, when this member last began to lead.
+    led_as_chosen: bool,
     /// The chosen successor and the entry that names it, until it has answered.
     hand_over: Option<(PeerId, u64)>,
     /// Whether this log has entries that the last candidate lacked.
@@ -288,6 +290,7 @@ impl Core {
             pre_voters: Vec::new(),
             silent_until: forgot_vote.then(|| now.after(SILENCE)),
             chosen: false,
+            led_as_chosen: false,
             hand_over: None,
             ahead: false,
             refusals: 0,

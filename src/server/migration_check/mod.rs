@@ -1,6 +1,8 @@
 //! `nats-server migration-check` lists what would differ if this server replaced a running one of
-//! upstream's. It only reads: the configuration ([`settings`]) and the monitoring port ([`running`]).
+//! upstream's. It only reads: the configuration ([`settings`]) and the monitoring port ([`running`], [`clients`]).
+//! A finding names what it is about. What differs for every server is in `docs/migration.md`.
 
+mod clients;
 mod running;
 mod settings;
 
@@ -27,6 +29,7 @@ Exits with 1 if something must be done first, or if the monitoring port does not
 
 const PASSED: &str = "\
 Nothing stops the migration. Add keys that upstream's server does not know only once it has stopped.
+What differs for every server is in the manual, under \"Migrate\".
 ";
 
 /// A finding names this many streams, users or clients.

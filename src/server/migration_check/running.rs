@@ -1,11 +1,12 @@
-//! What the monitoring port shows: the release, the health, the clients and this server's replicas.
+//! What the monitoring port shows: the release, the health and this server's replicas.
 
-use super::{Findings, Weight};
+use super::{Findings, Weight, clients};
 use crate::base::Env;
 use crate::base::json;
 use crate::base::limits::COMPATIBLE_VERSION;
 use crate::base::sorted::SortedSet;
 use crate::base::text::parse_version;
+use crate::conf;
 use crate::config::options::Options;
 use crate::jetstream::errors::ApiError;
 use crate::jetstream::plan::bounds;
@@ -13,10 +14,9 @@ use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions, StreamE
 use crate::model::{ConsumerConfig, DiscardPolicy, RetentionPolicy, StorageType, StreamConfig};
 use crate::server::health::Question;
 use crate::server::{store_dir, sync_time};
-use crate::tls;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 /// `/jsz` has no pages within an account, and takes about 1 KiB for each consumer.
@@ -93,21 +93,6 @@ struct Peer {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Connz {
-    connections: Vec<Connection>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Connection {
-    ip: String,
-    name: String,
-    mqtt_client: String,
-    tls_cipher_suite: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
 struct Jsz {
     account_details: Vec<Account>,
 }
@@ -158,7 +143,8 @@ pub(super) async fn examine(
     if let Err(problem) = port.about("healthz").answer(env, PATIENCE, DOCUMENT_MAX).await {
         findings.stop(format!("the server is not healthy: {problem}"), ALL_HEALTHY);
     }
-    clients(&get(env, port, &format!("connz?limit={ALL}")).await?, findings);
+    let connz = get(env, port, &format!("connz?auth=1&subs=detail&limit={ALL}")).await?;
+    clients::examine(&connz, options, findings);
     if varz.jetstream.config.is_some() {
         let query = format!("jsz?accounts=1&streams=1&consumers=1&config=1&limit={ALL}");
         let jsz = get(env, port, &query).await?;
@@ -212,7 +198,7 @@ fn same_settings(env: &Env, varz: &Varz, options: &Options, findings: &mut Findi
         findings.stop("only one of the server and these flags has JetStream", ADVICE);
     } else if !loaded.is_empty() && given.is_empty() {
         findings.stop("the server has a configuration file, and these flags have none", ADVICE);
-    } else if !loaded.is_empty() && loaded != given {
+    } else if !loaded.is_empty() && loaded != given && !has_older_digest(env, varz, options) {
         findings.stop(
             "the server has loaded another configuration: the file has changed, or a variable differs",
             "Reload it, or undo the change. A secret in a variable ends at a blank, \";\" or \"#\" \
@@ -221,13 +207,33 @@ fn same_settings(env: &Env, varz: &Varz, options: &Options, findings: &mut Findi
     } else if options.port > 0 && options.port != varz.port {
         findings.stop(format!("the server's port is {}, not {}", varz.port, options.port), ADVICE);
     } else if let Some(JetStreamConfig { store_dir: used, .. }) = &varz.jetstream.config
-        && (!used.ends_with(store.strip_prefix(".").unwrap_or(&store))
-            || env.fs().metadata(&store).is_err())
+        && (!used.ends_with(known_end(&store)) || env.fs().metadata(&store).is_err())
     {
         let used = used.display();
         findings
             .stop(format!("the server's store is {used}; these flags do not lead there"), ADVICE);
     }
+}
+
+/// Whether the server is of a release that left variables out of its digest, and has loaded this file.
+fn has_older_digest(env: &Env, varz: &Varz, options: &Options) -> bool {
+    parse_version(&varz.version) < Some((2, 12, 6))
+        && conf::read_file(env, Path::new(&options.config_file)).is_ok_and(|(map, _)| {
+            conf::digest::digest_without_variables(&map) == varz.config_digest
+        })
+}
+
+/// How a path ends once upstream has cleaned it, whatever folder it is relative to.
+fn known_end(path: &Path) -> PathBuf {
+    let mut end = PathBuf::new();
+    for part in path.components() {
+        match part {
+            Component::CurDir => {}
+            Component::ParentDir => _ = end.pop(),
+            part => end.push(part),
+        }
+    }
+    end
 }
 
 /// What this server's syncs cost, if the running one has none.
@@ -267,20 +273,6 @@ fn peers(jsz: &Jsz, varz: &Varz, findings: &mut Findings) {
         away.insert(format!("{} of {size}", size - reached));
     }
     findings.about(Weight::Stop, "other servers are away", &Vec::from_iter(away), ALL_HEALTHY);
-}
-
-fn clients(connz: &Connz, findings: &mut Findings) {
-    let refused = connz.connections.iter().filter(|it| tls::lacks_suite(&it.tls_cipher_suite));
-    let name = |it: &Connection| {
-        let name = if it.name.is_empty() { &it.mqtt_client } else { &it.name };
-        format!("{name:?} at {} ({})", it.ip, it.tls_cipher_suite)
-    };
-    findings.about(
-        Weight::Stop,
-        "clients use a cipher suite that this server lacks",
-        &Vec::from_iter(refused.map(name)),
-        "Have them use TLS 1.3, or ECDHE with GCM or ChaCha20.",
-    );
 }
 
 fn all_streams(jsz: &Jsz) -> impl Iterator<Item = (String, &Stream)> {
@@ -331,14 +323,29 @@ fn streams(jsz: &Jsz, varz: &Varz, release: Release, findings: &mut Findings) {
         "Create, change and delete their consumers only while all replicas are current.",
     );
     if release < (2, 14) {
-        // The origin may be on another server, or in another account.
         findings.about(
-            Weight::Differs,
-            "upstream's 2.12 can crash once this server copies a work queue or an interest stream",
-            &those(&|it| it.mirror.is_some() || !it.sources.is_empty()),
-            "If one of these has such an origin, upgrade all servers to upstream's 2.14 first.",
+            Weight::Stop,
+            "upstream's 2.12 can crash once this server copies a work queue or an interest stream, as these may",
+            &Vec::from_iter(jsz.account_details.iter().flat_map(copies_of_queues)),
+            "Upgrade all servers to upstream's 2.14 first.",
         );
     }
+}
+
+/// The mirrors and sources of an account, but for those whose origin is here and has the retention `limits`.
+fn copies_of_queues(account: &Account) -> Vec<String> {
+    let configs = || account.stream_detail.iter().map(|it| &it.config);
+    let harmless = configs().filter(|it| it.retention == RetentionPolicy::Limits);
+    let harmless = SortedSet::from_iter(harmless.map(|it| &it.name));
+    let mut found = Vec::new();
+    for config in configs() {
+        let origins = config.mirror.iter().chain(&config.sources);
+        let risky = origins.filter(|it| it.external.is_some() || !harmless.contains(&it.name));
+        found.extend(
+            risky.map(|it| format!("{} > {} (from {})", account.name, config.name, it.name)),
+        );
+    }
+    found
 }
 
 /// Puts the stored configurations through the checks that upstream does not have.

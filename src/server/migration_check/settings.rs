@@ -18,25 +18,6 @@ pub(super) fn examine(env: &Env, options: &Options, findings: &mut Findings) {
     }
     certificates(options, findings);
     permissions(options, findings);
-    jetstream(options, findings);
-    if options.mqtt.port != 0 {
-        findings.differs(
-            "clients of MQTT 5 are admitted, and topics with a level \"*\" or \">\" are no wildcards",
-            "Clients that try MQTT 5 first will use it; upstream's servers go on refusing them.",
-        );
-    }
-    if options.http_port != 0 || options.https_port != 0 {
-        findings.differs(
-            "the monitoring port also serves /metrics and /console/",
-            "If others can reach it, protect it with http_authorization.",
-        );
-    }
-    if options.prof_port != 0 {
-        findings.differs(
-            "prof_port has no profiles of the heap and of goroutines",
-            "Have your profiler ask only for the CPU and block profiles.",
-        );
-    }
 }
 
 fn certificates(options: &Options, findings: &mut Findings) {
@@ -47,12 +28,6 @@ fn certificates(options: &Options, findings: &mut Findings) {
     let blocks: Vec<&TlsOptions> = own.into_iter().chain(remote).flatten().collect();
     for warning in SortedSet::from_iter(blocks.iter().flat_map(|block| tls::warnings(block))) {
         findings.differs(warning, "Make sure that every peer has another one.");
-    }
-    if !blocks.is_empty() {
-        findings.differs(
-            "certificates are used as soon as their files change, and peers' RSA keys need 2048 bits",
-            "Set tls_watch: false if new files must wait for a reload. Replace shorter keys first.",
-        );
     }
     if websocket.tls.as_ref().is_some_and(|tls| !tls.pinned_certs.is_empty()) {
         findings.differs(
@@ -84,45 +59,10 @@ fn permissions(options: &Options, findings: &mut Findings) {
         &names,
         "Start with permission_guards: warn, and remove it once the log has no such warning.",
     );
-    findings.about(
-        Weight::Differs,
-        "a subscription to \"a.>\" is refused if only \"a.*\" is allowed, and no setting changes that",
-        &names,
-        "Narrow such subscriptions first, or widen their permissions.",
-    );
     if options.auth_callout.is_some() {
         findings.differs(
             "the limits in the auth callout's JWTs hold: subscriptions, payload, connection types",
             "Make sure that the service signs only limits that it means.",
-        );
-    }
-    if options.operator.is_on() {
-        findings.differs(
-            "an activation for \"p.*\" allows no import of \"p.>\"",
-            "After the start, look for \"cannot import\" in the log.",
-        );
-    }
-}
-
-fn jetstream(options: &Options, findings: &mut Findings) {
-    let jetstream = &options.jetstream;
-    if !jetstream.enabled {
-        return;
-    }
-    if jetstream.max_memory < 0 {
-        findings.differs(
-            "streams in memory get at most three quarters of a container's memory limit",
-            "Set max_memory_store if they need more.",
-        );
-    }
-    if options.cluster.port != 0 || options.gateway.port != 0 {
-        findings.differs(
-            "all Raft groups share one log, which upstream's server cannot read after a kill",
-            "Run \"nats-server store export\" before you go back.",
-        );
-        findings.differs(
-            "leaders spread over the servers by themselves, and leave one that falls silent",
-            "Set balance_leaders: false if you place them, and failover_timeout on a slow network.",
         );
     }
 }

@@ -158,7 +158,9 @@ pub fn snapshot(
             let path = layout::block(messages_dir, block.index);
             let hash = KeyedHash::for_block(stream, block.index);
             let read = reader.read(block.index)?;
-            visit_block(&read, &hash, (block, state.last_seq), path, &mut |it| archive.message(it))?;
+            visit_block(&read, &hash, (block, state.last_seq), path, &mut |it| {
+                archive.message(it)
+            })?;
         }
         Ok(())
     })

@@ -57,7 +57,8 @@ impl Frozen {
                 break;
             }
         }
-        let state = damaged.map_or_else(|| Ok(store.fast_state()), |seq| Err(StoreError::BadMessage(seq)))?;
+        let state = damaged
+            .map_or_else(|| Ok(store.fast_state()), |seq| Err(StoreError::BadMessage(seq)))?;
         Ok(Self { ids: snapshot::removed_ids(store.ids(), &state), state, messages })
     }
 
@@ -102,8 +103,15 @@ impl Frozen {
     /// If `visit` fails.
     pub fn visit(&self, piece: usize, visit: Visitor<'_>) -> Result<(), SnapshotError> {
         for message in self.messages.chunks(PIECE_MESSAGES).nth(piece).unwrap_or_default() {
-            let (subject, headers, payload) = (message.subject(), message.headers(), message.payload());
-            visit(&Message { seq: message.seq, time_ns: message.time_ns, subject, headers, payload })?;
+            let (subject, headers, payload) =
+                (message.subject(), message.headers(), message.payload());
+            visit(&Message {
+                seq: message.seq,
+                time_ns: message.time_ns,
+                subject,
+                headers,
+                payload,
+            })?;
         }
         Ok(())
     }

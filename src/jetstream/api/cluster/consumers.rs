@@ -3,6 +3,7 @@
 use super::ClusterApi;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::api::Call;
+use crate::jetstream::api::consumers::log_change;
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::plan::assignment::{Assigned, ConsumerAssignment, consumer_replicas};
@@ -80,6 +81,7 @@ pub fn propose_create(
                         .placer(table, |placer| placer.check_scaling(before, after, 1))?;
                     changed.group = group;
                 }
+                log_change(call, &stream_name, &consumer.config, Some(&changed.config));
                 changed
             }
             Plan::New(config) => {
@@ -136,6 +138,7 @@ pub fn propose_delete(cluster: &ClusterApi, call: &Call<'_>, stream: &str, name:
     cluster.meta.decide(|table| {
         let known = table.get(account, stream).ok_or(errors::STREAM_NOT_FOUND)?;
         let consumer = known.consumers.get(name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        log_change(call, stream, &consumer.config, None);
         Ok(vec![Change::ConsumerGone(with_request(call, ConsumerAssignment::clone(consumer)))])
     })?;
     call.answer_later()

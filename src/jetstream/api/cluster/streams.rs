@@ -79,6 +79,7 @@ pub fn propose_restore(cluster: &ClusterApi, call: &Call<'_>, config: &StreamCon
         let assignment = StreamAssignment { sync: cluster.node.inbox("SYNC"), restore, ..new };
         Ok(vec![Change::Stream(with_request(call, assignment))])
     })?;
+    call.log_change("restores", "stream", &[&config.name]);
     call.answer_later()
 }
 
@@ -133,6 +134,7 @@ pub fn propose_update(
         }
         Ok(vec![Change::StreamUpdate(with_request(call, assignment.with_config(new)))])
     })?;
+    call.log_change("updates", "stream", &[name]);
     call.answer_later()
 }
 
@@ -144,6 +146,7 @@ pub fn propose_delete(cluster: &ClusterApi, call: &Call<'_>, name: &str) -> Answ
         let asked = with_request(call, StreamAssignment::clone(&known.stream));
         Ok(vec![cluster.meta.planner().deletion(Arc::unwrap_or_clone(asked))?])
     })?;
+    call.log_change("deletes", "stream", &[name]);
     call.answer_later()
 }
 

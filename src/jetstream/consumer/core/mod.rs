@@ -237,14 +237,21 @@ impl Filters {
 pub struct Names {
     /// The ack subject prefix.
     ack: Box<[u8]>,
+    /// Whether the stream is a work queue, in which no message has a second consumer.
+    is_in_queue: bool,
 }
 
 impl Names {
     const ACK: &str = "$JS.ACK.";
 
     /// The prefixes that end with these tokens, which name the consumer and end with a dot.
-    pub fn new(tokens: &str) -> Self {
-        Self { ack: [Self::ACK, tokens].concat().into_bytes().into() }
+    pub fn new(tokens: &str, is_in_queue: bool) -> Self {
+        Self { ack: [Self::ACK, tokens].concat().into_bytes().into(), is_in_queue }
+    }
+
+    /// Whether `name`, as in `stream.consumer`, is the consumer's.
+    fn is_own(&self, name: &[u8]) -> bool {
+        self.ack.ends_with(&[b".", name, b"."].concat())
     }
 
     /// The flow control subject prefix.
@@ -552,10 +559,47 @@ impl Core {
         if source.message.seq > source.durable_seq {
             return Some(StopReason::Unsynced);
         }
+        if headers::replay_for(source.message.headers())
+            .is_some_and(|name| !self.takes_replay(name))
+        {
+            self.pass_over(source.message.seq);
+            return None;
+        }
         match self.keys {
             None => self.send(source, reply, 1, now, out),
             Some(_) => self.send_or_defer(source, reply, now, out),
         }
+    }
+
+    /// Whether the consumer gets what was replayed for the one of that name. Mirrors, sources and mere readers
+    /// get the stream as it is.
+    #[cold]
+    fn takes_replay(&self, name: &[u8]) -> bool {
+        let config = &self.config;
+        let only_reads = config.durable_name.is_empty() && config.ack_policy == AckPolicy::None;
+        only_reads
+            || config.direct
+            || config.sourcing
+            || self.names.is_in_queue
+            || self.names.is_own(name)
+    }
+
+    /// Finishes a new message without a delivery.
+    #[cold]
+    fn pass_over(&mut self, seq: u64) {
+        // Replicas know such a message by a step of one.
+        if seq > self.delivered.stream_seq + 1 {
+            self.delivered.stream_seq = seq - 1;
+            self.replicate_start();
+        }
+        self.advance(seq);
+        self.replicate_start();
+        let is_alone = self.updates.is_none() && self.pending.first().is_none();
+        if is_alone || self.config.ack_policy == AckPolicy::None {
+            self.floor = self.delivered;
+        }
+        self.is_done(seq);
+        self.changed = true;
     }
 
     /// Sends the message that was read, for the `deliveries`-th time.

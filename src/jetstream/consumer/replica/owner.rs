@@ -194,6 +194,9 @@ impl Replica {
     ) -> ApplyResult {
         let (config, mut done, mut is_reset) = (consumer.config(), Vec::new(), false);
         let (now, wall_ns) = (consumer.now(), consumer.ctx.now_ns());
+        let stream = consumer.stream.upgrade();
+        let has_interest_retention =
+            || stream.as_ref().is_some_and(|it| it.config().retention == RetentionPolicy::Interest);
         {
             let mut committed = self.committed.lock();
             committed.core.config.max_deliver = config.max_deliver;
@@ -207,6 +210,14 @@ impl Replica {
                         // Until its start was committed, the consumer held back earlier messages.
                         is_reset |= !committed.is_in_log
                             && matches!(update, Update::Begins { seq: 2.., .. });
+                        // The consumer has passed over what was replayed for another one.
+                        let last = committed.core.state().delivered.stream_seq;
+                        if let Update::Begins { seq, .. } = update
+                            && seq.checked_sub(2) == Some(last)
+                            && has_interest_retention()
+                        {
+                            done.push(last + 1);
+                        }
                         committed.update(update, now, wall_ns, &mut done);
                         let seq = committed.core.state().delivered.stream_seq;
                         committed.recovered.updated(at, seq);
@@ -227,7 +238,7 @@ impl Replica {
         if is_reset {
             consumer.recheck_retention();
         }
-        let Some(stream) = consumer.stream.upgrade().filter(|_| !done.is_empty()) else {
+        let Some(stream) = stream.filter(|_| !done.is_empty()) else {
             return ApplyResult::Done;
         };
         if !stream.leads() {

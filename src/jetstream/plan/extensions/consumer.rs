@@ -1,7 +1,7 @@
 //! The extensions of consumers.
 
 use super::key_limits::KeyLimits;
-use super::{Extensions, PREFIX, named, unknown};
+use super::{Extensions, PREFIX, inherited, named, unknown};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata::Metadata;
 use crate::model::{AckPolicy, ConsumerConfig, StreamConfig};
@@ -60,7 +60,11 @@ impl ConsumerExtensions {
         let known = old.map(|old| Self::idle_keys(old, stream)).unwrap_or_default();
         let mut idle = Self::idle_keys(new, stream).into_iter();
         let first = idle.find(|(key, _)| !known.iter().any(|(other, _)| other == key));
-        first.map_or(Ok(()), |(key, error)| Err(named(&format!("{PREFIX}{key}"), error)))
+        first.map_or(Ok(()), |(key, error)| {
+            let key = format!("{PREFIX}{key}");
+            let was_set = old.is_some_and(|old| old.metadata.get(&key) == new.metadata.get(&key));
+            Err(if was_set { inherited(&key, error) } else { named(&key, error) })
+        })
     }
 
     fn idle_keys(config: &ConsumerConfig, stream: &StreamConfig) -> Vec<(&'static str, ApiError)> {

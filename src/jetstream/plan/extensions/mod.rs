@@ -34,6 +34,26 @@ pub fn supported() -> impl Iterator<Item = &'static str> {
     StreamExtensions::NAMES.iter().chain(ConsumerExtensions::NAMES).copied()
 }
 
+/// Completes the metadata of a request with the keys of `old` that it does not name, and applies its `off`. So an
+/// application that declares its stream or consumer again does not undo what an operator has set.
+pub fn inherit(new: &mut Metadata, old: Option<&Metadata>) {
+    let is_ours = |key: &str| key.starts_with(PREFIX);
+    let removes = |key: &str, value: &str| match key[PREFIX.len()..] == *stream::BACKUP {
+        true => value == stream::ON,
+        false => value == OFF,
+    };
+    let removed = new.iter().filter(|(key, value)| is_ours(key) && removes(key, value));
+    let removed: Vec<_> = removed.map(|(key, _)| key.clone()).collect();
+    for (key, value) in old.into_iter().flat_map(Metadata::iter) {
+        if is_ours(key) && !new.contains_key(key) {
+            new.insert(key.clone(), value.clone());
+        }
+    }
+    for key in removed {
+        new.remove(&key);
+    }
+}
+
 /// The extensions that a configuration turns on.
 pub trait Extensions: Default {
     /// The configuration of a stream or consumer.
@@ -81,7 +101,10 @@ pub trait Extensions: Default {
         let mut first = None;
         read::<Self>(new, |key, error| {
             if first.is_none() && !is_kept(key) {
-                first = Some(named(key, error));
+                let was_set = old.is_some_and(|old| {
+                    Self::metadata(old).get(key) == Self::metadata(new).get(key)
+                });
+                first = Some(if was_set { inherited(key, error) } else { named(key, error) });
             }
         });
         first.map_or(Ok(()), Err)
@@ -116,6 +139,12 @@ fn read<E: Extensions>(config: &E::Config, mut refused: impl FnMut(&str, ApiErro
 fn named(key: &str, error: ApiError) -> ApiError {
     let key = &key[..key.floor_char_boundary(KEY_SHOWN)];
     ApiError { description: format!("metadata {key:?}: {}", error.description).into(), ..error }
+}
+
+/// The error of a key that the request may not have named itself.
+fn inherited(key: &str, error: ApiError) -> ApiError {
+    let advice = format!("{}; the value \"{OFF}\" removes the key", error.description);
+    named(key, error.saying(advice))
 }
 
 /// Why a key that is none of `keys` is refused.

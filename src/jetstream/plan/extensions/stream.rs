@@ -12,6 +12,8 @@ pub const READS: &str = "reads";
 const LOCAL: &str = "local";
 /// The one key whose value `off` stays, since backups are on without it.
 pub(super) const BACKUP: &str = "backup";
+/// The value that removes that key.
+pub(super) const ON: &str = "on";
 
 /// What a stream's metadata turns on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,8 +47,7 @@ impl Extensions for StreamExtensions {
     fn set(&mut self, key: &str, value: &str, config: &StreamConfig) -> Result<(), ApiError> {
         if key == READS {
             self.reads_locally = value == LOCAL;
-            let problem =
-                "must be \"local\"; without this key, reads see all that was acknowledged";
+            let problem = "must be \"local\" or \"off\"; without this key, reads see all that was acknowledged";
             return self
                 .reads_locally
                 .then_some(())
@@ -54,7 +55,7 @@ impl Extensions for StreamExtensions {
         }
         if key == BACKUP {
             let refusal = || errors::stream_invalid_config("must be \"off\" or \"on\"");
-            return [OFF, "on"].contains(&value).then_some(()).ok_or_else(refusal);
+            return [OFF, ON].contains(&value).then_some(()).ok_or_else(refusal);
         }
         if !RATE_KEYS.contains(&key) {
             let known = [&RATE_KEYS[..], &[READS, BACKUP]].concat();

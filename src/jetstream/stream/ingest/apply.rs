@@ -155,6 +155,9 @@ impl Turn<'_> {
     /// The subject to republish the message on, if any.
     fn republished_to(&mut self, checked: &Checked<'_>) -> Option<Vec<u8>> {
         let transform = self.rules.republish.as_ref()?;
+        if headers::replay_for(&checked.headers).is_some() {
+            return None;
+        }
         let target = transform.match_subject(&checked.subject, &mut self.ingest.rng).ok()?;
         if target.is_empty() || !subject::is_valid_publish_subject(&target) {
             return None;

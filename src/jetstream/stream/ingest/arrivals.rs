@@ -192,6 +192,7 @@ impl Stream {
         posts: &mut Posts,
     ) {
         let Some(account) = self.account.upgrade() else { return };
+        self.refusals.count(error, arrivals.len() as u64, self.ctx.now_ns());
         let answer = answers::Acks::new(&self.name, "").refusal(error);
         for arrival in arrivals.iter().filter(|arrival| !arrival.reply.is_empty()) {
             posts.post_unmapped(&Post {

@@ -2,7 +2,8 @@
 
 use super::Incoming;
 use crate::base::{json, text};
-use crate::wire::headers::{self, CONSUMER_STALLED, REQUEST_INFO};
+use crate::broker::acknowledger;
+use crate::wire::headers::{self, CONSUMER_STALLED, REPLAY_FOR, REQUEST_INFO};
 use memchr::{memchr, memchr_iter};
 use serde::Deserialize;
 use std::borrow::Cow;
@@ -134,19 +135,24 @@ pub fn relayed_reply(message: &Incoming<'_>) -> Option<Vec<u8>> {
 /// The header block to store: without the client information that the server added, and without
 /// what makes a consumer's heartbeat. Clients keep a status among the headers, so they would take a
 /// header `Status` for one, and publish to the subject in [`CONSUMER_STALLED`] with their own rights.
-pub fn stored(block: &[u8]) -> Cow<'_, [u8]> {
+/// Only a replay, known by its `reply`, may hide a message from consumers.
+pub fn stored<'a>(block: &'a [u8], reply: &[u8]) -> Cow<'a, [u8]> {
     const LINE: &[u8] = b"NATS/1.0\r";
     if block.is_empty() {
         return Cow::Borrowed(block);
     }
-    let is_dropped =
-        |rest: &[u8]| rest.starts_with(REQUEST_INFO) || rest.starts_with(CONSUMER_STALLED);
+    let is_dropped = |rest: &[u8]| {
+        [REQUEST_INFO, CONSUMER_STALLED, REPLAY_FOR].iter().any(|key| rest.starts_with(key))
+    };
     if block.starts_with(LINE) && !memchr_iter(b'N', block).any(|at| is_dropped(&block[at..])) {
         return Cow::Borrowed(block);
     }
     let mut block = headers::without_look_alikes(block, CONSUMER_STALLED).into_owned();
     headers::remove_status(&mut block);
     headers::remove(&mut block, REQUEST_INFO);
+    if !acknowledger::is_replay(reply) {
+        block = headers::without_look_alikes(&block, REPLAY_FOR).into_owned();
+    }
     Cow::Owned(block)
 }
 
@@ -174,8 +180,11 @@ mod tests {
     #[test]
     fn what_the_server_added_is_not_stored() {
         let plain = b"NATS/1.0\r\nA: b\r\n\r\n";
-        assert!(matches!(stored(plain), Cow::Borrowed(_)));
-        assert_eq!(*stored(b"NATS/1.0 503 No\r\nA: b\r\nNats-Request-Info: {}\r\n\r\n"), plain[..]);
-        assert!(stored(b"NATS/1.0 503\r\n\r\n").is_empty());
+        assert!(matches!(stored(plain, b""), Cow::Borrowed(_)));
+        assert_eq!(
+            *stored(b"NATS/1.0 503 No\r\nA: b\r\nNats-Request-Info: {}\r\n\r\n", b""),
+            plain[..]
+        );
+        assert!(stored(b"NATS/1.0 503\r\n\r\n", b"").is_empty());
     }
 }

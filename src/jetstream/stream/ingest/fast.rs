@@ -316,6 +316,7 @@ impl Turn<'_> {
                     self.refuse(reply, &error);
                     return false;
                 }
+                self.stream.refusals.count(&error, 1, self.now_ns);
                 self.send_reply(reply, &Flow::Err { seq: position.seq, error: &error });
                 if !batch.gaps || commits {
                     batch.last = position.seq - 1;

@@ -579,7 +579,7 @@ impl Turn<'_> {
             return self.refuse(message.reply, &errors::stream_store_failed(error));
         }
         let relayed = directives::relayed_reply(message);
-        let headers = directives::stored(message.headers);
+        let headers = directives::stored(message.headers, message.reply);
         let message = &Incoming { headers: &headers, ..*message };
         let directives = Directives::read(message.headers);
         if self.waiting == DiskWait::Forbidden && self.waits_for_disk(message, &directives) {
@@ -661,6 +661,7 @@ impl Turn<'_> {
 
     #[cold]
     fn refuse(&mut self, reply: &[u8], error: &ApiError) {
+        self.stream.refusals.count(error, 1, self.now_ns);
         self.answer(reply, &self.rules.acks.refusal(error));
     }
 

@@ -40,7 +40,7 @@ impl Turn<'_> {
     /// Predicts whether the stream would store a message.
     fn predict_outcome(&mut self, message: &Incoming<'_>) -> Stored {
         let stream = self.rules.config.name.clone();
-        let headers = directives::stored(message.headers);
+        let headers = directives::stored(message.headers, message.reply);
         let message = Incoming { headers: &headers, ..*message };
         let directives = Directives::read(message.headers);
         let error = match self.check(&message, &directives, Origin::Client) {

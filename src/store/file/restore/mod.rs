@@ -316,7 +316,10 @@ fn messages<R: BufRead>(
         meter
             .add_bytes(record::message_len(entry.name.len(), headers.len(), payload.len()) as u64)?;
         let ttl_ns = message::ttl_s(headers).saturating_mul(SECOND_NS);
-        if info.config.allow_msg_ttl && ttl_ns > 0 && now_ns > entry.timestamp.saturating_add(ttl_ns) {
+        if info.config.allow_msg_ttl
+            && ttl_ns > 0
+            && now_ns > entry.timestamp.saturating_add(ttl_ns)
+        {
             // The message would expire at once. Leave it out, but keep its sequence as used.
             continue;
         }

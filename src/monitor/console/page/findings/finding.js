@@ -19,6 +19,8 @@ export const SOME_SERVER = 'some server';
 /** The trouble that a server is missing whose name is not known. */
 export const UNNAMED_SERVER = 'unnamed server';
 export const NO_META_LEADER = 'no meta leader';
+/** The trouble that backups fail, which mostly concerns all streams. */
+export const BACKUPS = 'backups';
 
 /** The trouble that a server is missing or behind. @param {string} name */
 export const serverTrouble = (name) => `server ${name}`;

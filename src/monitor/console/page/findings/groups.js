@@ -20,8 +20,8 @@ export function behind({ offline, current, lag = 0, active = 0 }, led = 0) {
 
 /** @param {Asset} asset @param {string} title Such as "Stream ORDERS". @param {string[]} path @param {number} now @returns {Finding[]} */
 export function groupFindings({ account, stream, info, source }, title, path, now) {
-  /** @type {{replicas?: Doc[], leader?: string, leader_since?: string}} */
-  const { replicas = [], leader, leader_since = '' } = info.cluster ?? {};
+  /** @type {{replicas?: Doc[], leader?: string, leader_since?: string, handed_over?: boolean}} */
+  const { replicas = [], leader, leader_since = '', handed_over } = info.cluster ?? {};
   if (source === 'leaderless') {
     const size = replicas.length ? Math.max(info.config.num_replicas ?? 0, replicas.length) : info.config.num_replicas;
     const needs = size > 1 ? `: it needs ${Math.floor(size / 2) + 1} of its ${size} replicas` : '';
@@ -47,7 +47,7 @@ export function groupFindings({ account, stream, info, source }, title, path, no
     found.push(finding('few-replicas', 'warning', path, `${title} has only ${has} of its ${wanted} replicas.`,
       `A server was evacuated or removed. Once one is free, set the replicas to ${has}, and then to ${wanted} again.`));
   }
-  if (replicas.length && now - elected < NEWS && elected - Date.parse(info.created) > 10_000) {
+  if (replicas.length && !handed_over && now - elected < NEWS && elected - Date.parse(info.created) > 10_000) {
     found.push({
       ...finding('elected', 'info', path, `${title} elected ${leader} as its leader ${duration(now - elected)} ago.`,
         'Elections without a restart or a request point to a slow disk or network.'),

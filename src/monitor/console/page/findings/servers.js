@@ -1,7 +1,7 @@
 // Is everybody there? What changed, and what expires?
 
 import { bytes, count, duration, percent } from '../ui/format.js';
-import { finding, FULL, NEAR, NEWS, NO_META_LEADER, serverTrouble, SOME_SERVER, UNNAMED_SERVER } from './finding.js';
+import { BACKUPS, finding, FULL, NEAR, NEWS, NO_META_LEADER, serverTrouble, SOME_SERVER, UNNAMED_SERVER } from './finding.js';
 import { behind } from './groups.js';
 
 const DAY = 86_400_000;
@@ -13,9 +13,10 @@ export function serverFindings(servers, meta, now) {
     ...servers.filter(({ state }) => state === 'silent').map((server) => silent(server, meta, now)),
     ...(meta ? metaGroup(meta, servers) : []),
     ...up.flatMap((server) => [
-      ...routes(server, servers, meta), ...storage(server), ...syncs(server, up), ...certificates(server, now),
+      ...routes(server, servers, meta), ...storage(server), ...syncs(server, up), ...backups(server),
       ...issuers(server), ...changes(server, up, now),
     ]),
+    ...certificates(up, now),
     ...versions(up),
   ];
 }
@@ -76,6 +77,13 @@ function routes({ name, cluster, routes, varz }, servers, meta) {
 function storage({ name, varz }) {
   const { config = {}, stats = {} } = varz?.jetstream ?? {};
   const stores = [['disk', stats.storage, config.max_storage, 'max_file_store'], ['memory', stats.memory, config.max_memory, 'max_memory_store']];
+  if (varz?.disk_full) {
+    return [{
+      ...finding('disk-full', 'critical', ['servers', name], `The disk of ${name} is full, so streams in files refuse messages.`,
+        'Purge or delete streams, or make room on the volume.'),
+      reports: ['disk_full'],
+    }];
+  }
   return stores.flatMap(([what, used, limit, option]) => {
     const share = Number(used) / Number(limit);
     if (!(limit > 0 && share >= NEAR)) return [];
@@ -108,12 +116,23 @@ export function expiries(varz) {
     .map(([listener, block]) => [listener, Date.parse(block.tls_cert_not_after)]);
 }
 
-/** @param {Server} server @param {number} now */
-function certificates({ name, varz = {} }, now) {
-  return expiries(varz).filter(([, end]) => end - now < 30 * DAY).map(([listener, end]) =>
-    finding('certificate', end - now < 7 * DAY ? 'critical' : 'warning', ['servers', name],
-      `The certificate of ${name} for ${listener} ${end > now ? `expires in ${duration(end - now)}` : `expired ${duration(now - end)} ago`}.`,
-      'Replace its files. Open connections stay.'));
+/** Certificates that expire in the same second count as one. @param {Server[]} up @param {number} now */
+function certificates(up, now) {
+  const uses = up.flatMap(({ name, varz = {} }) => expiries(varz).map(([listener, end]) => ({ name, listener, end })));
+  return [...new Set(uses.map(({ end }) => end))].filter((end) => end - now < 30 * DAY).map((end) => {
+    const all = (/** @type {'name' | 'listener'} */ key) => [...new Set(uses.filter((use) => use.end === end).map((use) => use[key]))];
+    return finding('certificate', end - now < 7 * DAY ? 'critical' : 'warning', ['servers', all('name')[0]],
+      `The certificate of ${all('name').join(', ')} for ${all('listener').join(', ')} ${end > now ? `expires in ${duration(end - now)}` : `expired ${duration(now - end)} ago`}.`,
+      'Replace its files. Open connections stay.');
+  });
+}
+
+/** @param {Server} server */
+function backups({ name, varz }) {
+  if (!varz?.backup?.error) return [];
+  const found = finding('backups-fail', 'critical', ['servers', name], `Backups fail on ${name}: ${varz.backup.error}.`,
+    'Clients are not held up. The next run that succeeds catches up.');
+  return [{ ...found, reports: [BACKUPS], causes: [BACKUPS] }];
 }
 
 /** @param {Server} server */

@@ -1,9 +1,40 @@
 // Why do publishes fail?
 
-import { bytes, count, number, percent } from '../ui/format.js';
+import { bytes, count, duration, number, percent } from '../ui/format.js';
 import { extensionFindings } from './extensions.js';
-import { finding, FULL, NEAR, ownedBy, streamPath, streamTrouble } from './finding.js';
+import { BACKUPS, finding, FULL, NEAR, NEWS, ownedBy, streamPath, streamTrouble } from './finding.js';
 import { groupFindings } from './groups.js';
+
+/** What helps against each cause of refusals. @type {Record<string, string>} */
+const AGAINST_REFUSALS = {
+  disk_full: 'Purge or delete streams, or make room on the volume.',
+  server_limit: 'Raise max_file_store or max_memory_store, or limit, purge or move streams.',
+  account_limit: 'Raise the limits of the account, or purge streams.',
+  stream_limit: 'Raise the limit of the stream, or consume or purge its messages.',
+  too_large: 'Send smaller messages, or raise max_msg_size.',
+  overload: 'Slow its publishers, and check the disks and routes of its servers.',
+  store: 'The log of its server has more. Check the disk.',
+  invalid: 'Correct the publisher, or allow in the stream what it asks for.',
+};
+
+/** Why backups fail, as the users of a stream may know it. @type {Record<string, string>} */
+const BACKUP_FAILURES = {
+  target: 'the target is out of reach, or refuses',
+  store: 'its messages cannot be read',
+  conflict: 'another server writes the same backup',
+};
+
+/** @param {Asset} stream @param {string} title @param {string[]} path @param {number} now @returns {Finding[]} */
+function refusals({ info }, title, path, now) {
+  // A rate limit has a finding of its own.
+  const isNews = (/** @type {Doc} */ { cause, time }) => now - Date.parse(time) < NEWS && !(cause === 'overload' && info.ext?.rate);
+  return (info.refused ?? []).filter(isNews).map((/** @type {Doc} */ { cause, messages, time, error }) => ({
+    ...finding('refused', ['too_large', 'invalid', 'overload'].includes(cause) ? 'warning' : 'critical', path,
+      `${title} has refused ${count(messages, 'message')}, the last one ${duration(now - Date.parse(time))} ago: ${error.description}.`,
+      AGAINST_REFUSALS[cause] ?? ''),
+    causes: [cause === 'stream_limit' ? `full ${path.join(' ')}` : cause],
+  }));
+}
 
 /** A stream's limits that are set, the fullest first. @param {Doc} info */
 export function limitsOf({ config, state }) {
@@ -38,9 +69,18 @@ export function streamFindings(stream, trends, now) {
     // A log that drops its oldest messages is meant to be full. A queue loses work by it.
     const dropping = config.retention === 'limits' ? 'info' : 'warning';
     found.push(config.discard === 'new'
-      ? finding('stream-full', fullest.share >= FULL ? 'critical' : 'warning', path, text,
-        'At the limit it refuses publishes. Raise the limit, or consume or purge its messages.')
+      ? { reports: [`full ${path.join(' ')}`], ...finding('stream-full', fullest.share >= FULL ? 'critical' : 'warning', path, text,
+        'At the limit it refuses publishes. Raise the limit, or consume or purge its messages.') }
       : finding('stream-full', dropping, path, text, 'At the limit it drops its oldest messages, read or not.'));
+  }
+  found.push(...refusals(stream, title, path, now));
+  if (stream.info.backup?.error) {
+    found.push({
+      ...finding('backup', 'warning', path, `${title} is not backed up: ${BACKUP_FAILURES[stream.info.backup.error]}.`,
+        'The log of its leader has the error. The next run that succeeds catches up.'),
+      reports: [BACKUPS],
+      causes: [BACKUPS],
+    });
   }
   for (const { name, external, error, lag, active } of stream.source === 'leader' ? [mirror ?? [], sources].flat() : []) {
     // Upstream reports the time since the last heartbeat, which comes each second.

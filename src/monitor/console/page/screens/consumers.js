@@ -98,7 +98,7 @@ const SETTINGS = [
   periodSetting('ack_wait', 'Ack wait', 'Such as 30s. With a backoff, its first value counts instead'),
   limitSetting('max_deliver', 'Max deliveries'),
 ];
-const EXTENSIONS = 'Extensions are keys in "metadata", such as "ext.dead_letter": "max_deliver,term".';
+const EXTENSIONS = 'Extensions are keys in "metadata", such as "ext.dead_letter": "max_deliver,term". The value "off" removes one.';
 
 /** A configuration with its filters as one list. @param {Doc} config @returns {Doc} */
 const listed = ({ filter_subject, ...config }) => ({ ...config, filter_subjects: filtersOf({ filter_subject, ...config }) });

@@ -66,7 +66,7 @@ function replay(view, { stream, name }, seq) {
   return actionButton(view, seq ? 'Send again' : 'Send all again', ['account', request.subject], () => ({
     title: seq ? `Send letter ${seq} again` : `Send all letters of ${name} again`,
     about: `The server publishes the message of ${seq ? 'the' : 'each'} letter on its subject, and deletes the letter once ${stream} has stored it. `
-      + 'Every consumer of that subject gets it. Upstream’s servers do not answer this request.',
+      + `Only ${name} gets it. Upstream’s servers do not answer this request.`,
     request: () => request,
     async send() {
       const { replayed, remaining } = await (seq ? view.session.api(request) : replayAll(view.session, request)).finally(() => view.refresh());

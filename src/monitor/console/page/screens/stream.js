@@ -15,6 +15,7 @@ import {
 } from '../ui/widgets.js';
 import { consumerTable, create } from './consumers.js';
 import { endSearch, messages } from './messages.js';
+import { restore } from './restore.js';
 import { stepDown } from './servers.js';
 import { edit, refuses, RETENTIONS } from './streams.js';
 
@@ -42,7 +43,7 @@ export async function stream(view) {
 
 /** @param {Session} session @param {Asset} row */
 function state(session, row) {
-  const { config, state, created, mirror, sources = [], ext: { rate: limit } = {} } = row.info;
+  const { config, state, created, backup, mirror, sources = [], ext: { rate: limit } = {} } = row.info;
   /** @type {Doc[]} */
   const origins = [mirror ?? [], sources].flat();
   return [
@@ -63,6 +64,7 @@ function state(session, row) {
         ['Max age', config.max_age > 0 && period(config.max_age)],
         ['Rate limit', limit && `${rateLimit(limit)}; ${number(limit.refused)} refused, ${number(limit.dropped)} dropped`],
         ['When full', config.discard === 'new' ? 'Refuses new messages' : 'Drops the oldest'],
+        ['Last backup', backup && (backup.time ? ago(backup.time) : 'None yet')],
         ['Created', created && moment(created)],
       ])),
       chart('Messages stored', [{ name: 'Now', points: rates(session.trends.points(trendKey('stored', row))) }], rate)),
@@ -106,6 +108,7 @@ function actions(view, row) {
     create(view, 'Add consumer', name),
     edit(view, name),
     stepDownButton(view, row, 'STREAM.LEADER.STEPDOWN', [name]),
+    restore(view, row),
     actionButton(view, 'Purge', ['account', `$JS.API.STREAM.PURGE.${name}`], () => ({
       title: `Purge ${name}`,
       about: 'Its messages are removed for good. The stream and its consumers stay.',

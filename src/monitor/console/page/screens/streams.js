@@ -5,10 +5,11 @@ import { streamPath } from '../findings/finding.js';
 import { limitsOf } from '../findings/streams.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { bytes, count, homeName, number, parseBytes, rate, rateLimit } from '../ui/format.js';
+import { ago, bytes, count, homeName, number, parseBytes, rate, rateLimit } from '../ui/format.js';
 import { checkCommas, choice, DESCRIPTION, fieldsOf, limitSetting, periodSetting, settingsIn, subjectsSetting } from '../ui/settings.js';
 import { table } from '../ui/table.js';
 import { blank, heading, link, meter, muted, replicas, twoLines } from '../ui/widgets.js';
+import { restore } from './restore.js';
 
 /** @type {Record<string, string>} */
 export const RETENTIONS = { limits: 'Limits', interest: 'Interest', workqueue: 'Work queue' };
@@ -36,6 +37,14 @@ export function accountColumn(session, accounts) {
 export const stateColumn = (title, figure, show, kind = 'number') =>
   ({ title, kind, sort: ({ info }) => info.state[figure] ?? 0, cell: ({ info }) => show(info.state[figure]) });
 
+/** @type {Column<Asset>} */
+const BACKUP = {
+  title: 'Backup',
+  kind: 'minor',
+  sort: ({ info }) => info.backup?.time ?? '',
+  cell: ({ info }) => (info.backup?.time ? ago(info.backup.time) : muted('none')),
+};
+
 /** @param {Doc} config */
 const intake = ({ subjects, mirror, sources }) =>
   subjects?.join(', ') ?? (mirror ? `mirror of ${mirror.name}` : sources && count(sources.length, 'source'));
@@ -59,9 +68,10 @@ export async function streams(view) {
       stateColumn('Consumers', 'consumer_count', number, 'number minor'),
       { title: 'Limit', kind: 'minor', sort: ({ info }) => -(limitsOf(info)[0]?.share ?? -1), cell: limitCell },
       { title: 'Replicas', kind: 'minor', cell: replicas },
+      ...(rows.some(({ info }) => info.backup) ? [BACKUP] : []),
     ],
   });
-  return [heading('Streams', count(rows.length, 'stream') + scopeOf(session), create(view)), h('section.card', list)];
+  return [heading('Streams', count(rows.length, 'stream') + scopeOf(session), [restore(view), create(view)]), h('section.card', list)];
 }
 
 /** The fullest limit of a stream, and its rate limit. @param {Asset} stream */
