@@ -68,6 +68,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("json", json),
     ("record", record),
     ("block", block),
+    ("backup", backup),
     ("index", index),
     ("s2_input", s2_input),
     ("seq_set", seq_set),
@@ -776,4 +777,15 @@ fn signed<T: Body>(signer: &KeyPair, text: &str) -> Option<Claims<T>> {
     let signed = format!("{header}.{}", part(claims.to_string().as_bytes()));
     let signature = part(&signer.sign(signed.as_bytes()));
     claims::decode::<T>(&format!("{signed}.{signature}")).ok()
+}
+
+/// A run and a segment of a backup, as they are once their checksum has passed.
+pub fn backup(data: &[u8]) {
+    let mut packer = nats_server::store::s2_stream::Packer::new(Vec::new());
+    std::io::Write::write_all(&mut packer, data).expect("memory takes all writes");
+    for content in [data, &packer.finish().expect("memory takes all writes")] {
+        let _ = nats_server::backup::decode_run(content);
+        let messages = nats_server::backup::count_messages(content);
+        assert!(messages.is_none_or(|count| count <= 1 << 32));
+    }
 }

@@ -3,6 +3,7 @@
 use crate::family::Family;
 use crate::node::Node;
 use crate::plan::Plan;
+use crate::target::Target;
 use nats_server::base::Env;
 use nats_server::base::sim::{Process, World};
 use std::cell::{Cell, RefCell};
@@ -70,6 +71,7 @@ pub struct Sim {
     /// The servers of the cluster.
     pub nodes: Vec<Node>,
     pub leaf: Option<Node>,
+    pub target: Target,
     pub phase: Cell<Phase>,
     /// The latest family of each stream name.
     pub families: RefCell<BTreeMap<String, Rc<Family>>>,
@@ -120,6 +122,7 @@ impl Sim {
             world: world.clone(),
             env: clients.env(),
             clients,
+            target: Target::default(),
             phase: Cell::new(Phase::Faults),
             families: RefCell::default(),
             degraded: Cell::default(),

@@ -20,6 +20,7 @@ mod planned;
 mod rates;
 mod run;
 mod search;
+mod target;
 mod verify;
 mod workloads;
 

@@ -114,7 +114,8 @@ impl Node {
             (plan.meta_compact, if plan.has_leaf { ", domain: hub" } else { "" });
         let key = plan.cipher.map(|it| format!(", key: secret, cipher: {it}")).unwrap_or_default();
         let catch_up = plan.catch_up_bytes.map(|it| format!(", max_outstanding_catchup: {it}"));
-        let more = [domain, &key, &catch_up.unwrap_or_default()].concat();
+        let more =
+            [domain, &key, &catch_up.unwrap_or_default(), &crate::target::config(sim)].concat();
         config +=
             &format!("jetstream {{ store_dir: /data, {sync} meta_compact: {compact}{more} }}\n");
         if plan.has_leaf {

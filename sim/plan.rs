@@ -117,6 +117,8 @@ pub struct Plan {
     pub has_rates: bool,
     /// The filter of a consumer changes again and again.
     pub changes_filters: bool,
+    /// For how long backups are kept, if there are any.
+    pub keeps_backups: Option<Duration>,
     /// Unless this is empty, there is a stream with drawn limits (`content/`).
     pub operations: Vec<Operation>,
     /// That stream keeps the last messages of many subjects, so that a wrong one stays for long.
@@ -209,6 +211,8 @@ impl Plan {
             },
             has_rates: matches!(seed % 12, 3 | 11),
             changes_filters: seed % 12 == 10,
+            keeps_backups: (seed % 12 == 4)
+                .then(|| Duration::from_secs([20, 3600][(seed / 12 % 2) as usize])),
             operations: Vec::new(),
             has_mailboxes: false,
             sync_interval: pick(rng, &[None, Some(1 + seed / 24 % 2), Some(120)])

@@ -29,6 +29,9 @@ pub fn run(plan: Plan, world: &World) -> Checked {
 }
 
 async fn script(sim: &Rc<Sim>) -> Checked {
+    if sim.plan.keeps_backups.is_some() {
+        crate::target::start(sim);
+    }
     sim.nodes.iter().chain(&sim.leaf).for_each(|node| node.start(sim));
     sim.within(PATIENCE, "unhealthy", async || sim.health().await).await?;
     for n in 0..sim.plan.names {

@@ -13,6 +13,7 @@ pub mod nats;
 pub mod oracle;
 mod paths;
 mod ports;
+pub mod s3;
 mod server;
 pub mod skips;
 mod socket;

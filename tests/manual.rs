@@ -81,7 +81,7 @@ examples! {
     sections of recovery:
         a_consumer_is_stuck, a_group_waits_for_a_dead_server, a_replica_lacks_messages,
         a_server_does_not_start, a_server_has_lost_its_disk, a_stream_does_not_open,
-        a_stream_is_gone, one_server_is_gone_for_good, the_disk_is_full,
+        a_stream_is_gone, a_wrong_purge, the_cluster_is_lost, one_server_is_gone_for_good, the_disk_is_full,
         two_of_three_servers_are_gone_for_good;
 }
 

@@ -6,6 +6,8 @@
 // The tests stand outside the server: they drive processes, files and sockets of their own.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
 
+mod backups;
+mod changes_log;
 mod configuration;
 mod console;
 mod default_store;

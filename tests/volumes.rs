@@ -1,5 +1,7 @@
 //! The reserve of the store holds on volumes that do not behave as ext4 does.
 
+use crate::metrics::refusals::assert_alerts;
+use crate::metrics::scrape::Scrape;
 use nats_testkit::{Client, JETSTREAM, Server, eventually, server_binary, skips};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -92,4 +94,29 @@ fn xfs_takes_messages_again_with_less_room_than_the_whole_reserve() {
     publish_until_refused(&mut client);
     others.set_len(len - (7 << 20)).unwrap();
     await_room(&mut client);
+}
+
+#[test]
+fn a_disk_that_refuses_only_large_messages_counts_as_full() {
+    let Some((server, _)) = on_volume("--map-root-user", "mount -t tmpfs -o size=32m none store")
+    else {
+        return;
+    };
+    server.configure(&JETSTREAM.replace("store_dir", "max_file_store: 1GB, store_dir"));
+    server.signal(rustix::process::Signal::HUP);
+    eventually("the limit is raised", || {
+        (server.get("/varz")["jetstream"]["config"]["max_storage"] == 1 << 30).then_some(())
+    });
+    let mut client = with_streams(&server);
+    publish_until_refused(&mut client);
+    let scrape = eventually("the gauge and the log say so", || {
+        publish_until_refused(&mut client);
+        let scrape = Scrape::of(&server, "");
+        let is_full = scrape.one("nats_jetstream_disk_full", "") == 1.0;
+        (is_full && server.log().contains("disk is full")).then_some(scrape)
+    });
+    assert!(scrape.one("nats_stream_refused_messages_total", "disk_full") >= 2.0);
+    assert_alerts(&scrape, &[r#"alertname="NatsDiskFull""#.to_owned()]);
+    client.api_ok("STREAM.PURGE.S", &Value::Null);
+    eventually("it has room again", || server.get("/varz")["disk_full"].as_null());
 }

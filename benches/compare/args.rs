@@ -12,6 +12,7 @@ usage: compare [options]             core NATS
        compare cluster [options]     JetStream on three servers
        compare mqtt [options]        MQTT, also beside Mosquitto if that is on the PATH
        compare shapes [options]      shapes of real use, each at a size and at ten times that
+       compare backups [options]     backups to a folder: publish, large (10 GB) and many
        compare store [options]       a filled and reopened stream (compare store --help)
 
   --ours PATH        our server            (target/release/nats-server)
@@ -23,7 +24,7 @@ usage: compare [options]             core NATS
                      times those stored before a history is read (5000000)
   --rate N           cluster: messages a second of work-rate (10000)
   --replicas N       shapes: 1 for one server, 3 for a cluster (1)
-  --scale X          shapes and --large: X times the sizes (1)
+  --scale X          shapes, backups and --large: X times the sizes (1)
   --large            shapes: those with a large size, at that size (--list shows it)
                      cluster: thousands of groups, a repair and an expiry, in place of the loads
   --quick            1 round of 1 s, 500,000 messages: is everything all right?
@@ -54,6 +55,7 @@ pub enum Group {
     LargeCluster,
     Mqtt,
     Shapes,
+    Backups,
 }
 
 /// The options of a run.
@@ -131,6 +133,7 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
             "cluster" => args.group = Group::Cluster,
             "mqtt" => args.group = Group::Mqtt,
             "shapes" => args.group = Group::Shapes,
+            "backups" => args.group = Group::Backups,
             "--ours" => args.ours = value()?.into(),
             "--upstream" => args.upstream = value()?.into(),
             "--scenario" => args.scenarios.push(value()?),

@@ -12,6 +12,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod args;
+mod backups;
 mod client;
 mod conn;
 mod crowd;
@@ -83,6 +84,9 @@ fn main() -> ExitCode {
 
 fn run(args: &Args) -> Result<()> {
     let limit = server::raise_open_files();
+    if matches!(args.group, Group::Backups) {
+        return backups::run(args);
+    }
     let mut report = Report::new(args, limit)?;
     let scenarios: Vec<Scenario> =
         scenario::all(args).into_iter().filter(|s| args.selects(s.name)).collect();

@@ -197,6 +197,7 @@ pub fn all(args: &Args) -> Vec<Scenario> {
         Group::LargeCluster => large::scenarios(args),
         Group::Mqtt => mqtt::scenarios(),
         Group::Shapes => shapes::scenarios(args),
+        Group::Backups => Vec::new(),
     }
 }
 

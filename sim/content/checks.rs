@@ -1,5 +1,6 @@
 //! Compares the stream with the model.
 
+use super::backups::Seen;
 use super::model::Rules;
 use super::{Author, STREAM, unserved};
 use crate::client::{NO_MESSAGE, Refusal};
@@ -14,7 +15,14 @@ impl Author {
     /// Waits until the leader has the model's sequences, and returns them.
     pub(super) async fn await_content(&mut self) -> Checked<BTreeSet<u64>> {
         self.model.expire(self.sim.now(), self.sim.clock_skew());
-        self.insist(Self::compare_leader).await
+        let has_ttl = self.model.messages.values().any(|message| message.ttl.is_some());
+        self.history.expires |= has_ttl || self.model.rules.max_age.is_some();
+        let held = self.insist(Self::compare_leader).await?;
+        let seen = Seen { last_seq: self.model.last_seq, held: held.clone() };
+        if self.history.states.last() != Some(&seen) {
+            self.history.states.push(seen);
+        }
+        Ok(held)
     }
 
     async fn compare_leader(&mut self) -> Checked<BTreeSet<u64>> {
@@ -104,6 +112,7 @@ impl Author {
                 "only one of {peer} and {other} has {differing:?} of {STREAM}"
             );
         }
+        self.verify_backups().await?;
         self.drain_consumers().await?;
         self.await_content().await.map(drop)
     }

@@ -19,6 +19,7 @@ impl Author {
         let key = sim.world.below(KEYS);
         let name = format!("C{key}");
         if self.model.consumers.remove(&name).is_some() {
+            self.history.restarted.insert(name.clone());
             self.drain_acks().await;
             let what = format!("CONSUMER.DELETE.{STREAM}.{name}");
             self.change(&what, &Value::Null, &[CONSUMER_NOT_FOUND]).await?;
@@ -44,6 +45,7 @@ impl Author {
         let Some(consumer) = self.model.consumers.get(&name) else { return Ok(()) };
         if matches!(consumer.start, Start::All) && self.setting.is_log(&self.model) {
             let seq = self.model.last_seq.saturating_sub(sim.world.below(20)).max(1);
+            self.history.restarted.insert(name.clone());
             self.drain_acks().await;
             self.change(&format!("CONSUMER.RESET.{STREAM}.{name}"), &json!({"seq": seq}), &[])
                 .await?;

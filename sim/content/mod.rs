@@ -9,8 +9,10 @@
 //! writes.rs     publishes, purges, deletions and updates
 //! consumers.rs  creates, resets and deletes consumers, fetches and acks
 //! checks.rs     compares the leader, and at last each replica, with the model
+//! backups.rs    compares the backups with the states that the stream had
 //! ```
 
+mod backups;
 mod checks;
 mod consumers;
 mod draw;
@@ -44,6 +46,7 @@ struct Author {
     published: BTreeMap<u64, Message>,
     /// When an ack last went without an answer.
     unanswered: Option<Duration>,
+    history: backups::History,
 }
 
 /// Starts the workload. The flag is set once all its checks have passed.
@@ -56,7 +59,8 @@ pub fn start(sim: &Rc<Sim>) -> Rc<Cell<bool>> {
         let (rules, last_seq) = (setting.rules(&sim, None), setting.first_seq - 1);
         let model = Model { rules, last_seq, messages, consumers };
         let client = Client::new(&sim);
-        Author { sim, client, setting, model, published, unanswered: None }.run().await?;
+        let history = backups::History::default();
+        Author { sim, client, setting, model, published, unanswered: None, history }.run().await?;
         own.set(true);
         Ok(())
     });
@@ -68,6 +72,7 @@ impl Author {
         let sim = self.sim.clone();
         let config = self.setting.config(&sim, &self.model.rules);
         sim.set_up(self.change(&format!("STREAM.CREATE.{STREAM}"), &config, &[])).await?;
+        self.await_content().await?;
         while sim.phase.get() < Phase::Verifying {
             match *sim.pick(&sim.plan.operations) {
                 _ if sim.one_in(2) => self.publish().await?,
@@ -91,6 +96,9 @@ impl Author {
             }
             // An ack or a deleted consumer frees its messages a moment later, which limits would notice.
             self.await_content().await?;
+            if sim.one_in(15) {
+                self.check_backups().await?;
+            }
             if !sim.one_in(3) {
                 sim.sleep(sim.up_to(sim.plan.publish_pause)).await;
             }

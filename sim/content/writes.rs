@@ -132,7 +132,10 @@ impl Author {
         seqs.truncate(seqs.len() - usize::from(last.is_some()));
         if !seqs.is_empty() {
             let seq = *self.sim.pick(&seqs);
-            let request = json!({"seq": seq, "no_erase": self.sim.one_in(2)});
+            let erases = self.sim.one_in(2);
+            self.history.erased.extend(erases.then_some(seq));
+            self.history.erased_for_sure.extend((erases && !self.history.expires).then_some(seq));
+            let request = json!({"seq": seq, "no_erase": !erases});
             let what = format!("STREAM.MSG.DELETE.{STREAM}");
             self.change(&what, &request, &[SEQUENCE_NOT_FOUND, NOT_DELETED]).await?;
             self.model.messages.remove(&seq);

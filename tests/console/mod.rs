@@ -3,6 +3,7 @@
 //! A test that lacks `chromium` on the `PATH`, or the oracle in `$NATS_SERVER_UPSTREAM`, is skipped
 //! and says so. With `CONFORMANCE_REQUIRE=1` it fails.
 
+mod backups;
 mod browser;
 mod scene;
 

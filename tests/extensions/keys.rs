@@ -32,6 +32,40 @@ fn refuses_unknown_keys(server: &Server) {
     assert_eq!(metric(server, "nats_stream_extensions_active"), None);
 }
 
+fn keeps_the_keys_that_a_request_does_not_name(server: &Server) {
+    let mut client = server.client("a");
+    let (rate, letters) = (json!({"ext.rate.msgs": "9"}), json!({"ext.dead_letter": "term"}));
+    let (own, none) = (json!({"team": "x"}), json!([]));
+    let mut active = |api: &str, body: Value| {
+        let answer = client.api_ok(api, &body);
+        answer.pointer("/ext/active").cloned().unwrap_or(json!([]))
+    };
+    assert_eq!(active("STREAM.CREATE.S", stream(&own)), none);
+    assert_eq!(
+        active("STREAM.UPDATE.S", stream(&json!({"team": "x", "ext.rate.msgs": "9"}))),
+        json!(["rate"])
+    );
+    assert_eq!(active("STREAM.CREATE.S", stream(&own)), json!(["rate"]));
+    assert_eq!(active("STREAM.UPDATE.S", stream(&own)), json!(["rate"]));
+    assert_eq!(active("STREAM.UPDATE.S", stream(&json!({"ext.rate.msgs": "off"}))), none);
+    assert_eq!(active("STREAM.UPDATE.S", stream(&own)), none);
+    assert_eq!(active("STREAM.UPDATE.S", stream(&rate)), json!(["rate"]));
+
+    let mut creation = consumer(&json!({}));
+    creation["action"] = "create".into();
+    assert_eq!(active("CONSUMER.CREATE.S.C", creation.clone()), none);
+    assert_eq!(active("CONSUMER.CREATE.S.C", consumer(&letters)), json!(["dead_letter"]));
+    assert_eq!(active("CONSUMER.CREATE.S.C", creation), json!(["dead_letter"]));
+    assert_eq!(active("CONSUMER.CREATE.S.C", consumer(&own)), json!(["dead_letter"]));
+    assert_eq!(active("CONSUMER.CREATE.S.C", consumer(&json!({"ext.dead_letter": "off"}))), none);
+}
+
+#[test]
+fn declaring_again_turns_nothing_off() {
+    keeps_the_keys_that_a_request_does_not_name(&Server::start(&config()));
+    keeps_the_keys_that_a_request_does_not_name(&cluster(3, &config())[0]);
+}
+
 #[test]
 fn one_server_refuses_unknown_keys() {
     refuses_unknown_keys(&Server::start(&config()));

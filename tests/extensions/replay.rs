@@ -10,6 +10,7 @@ statements!(
     only_the_stream_gets_a_message_and_obeys_no_old_header,
     a_refusal_says_why_and_keeps_the_letter,
     a_full_stream_ends_the_replay,
+    only_the_consumer_that_failed_gets_it_again,
     an_interest_stream_needs_a_consumer,
 );
 
@@ -68,6 +69,7 @@ fn a_message_comes_back_with_its_own_headers_each_time(s: &mut Scene) {
 
 fn all_letters_of_the_consumer_go_back_in_order(s: &mut Scene) {
     s.stream(&json!({}));
+    s.consumer(&json!({}));
     s.target(&json!({}));
     s.write_letters(0..5);
     s.write_letter(&format!("OTHER.{}.a", s.name), "", "other");
@@ -81,12 +83,12 @@ fn all_letters_of_the_consumer_go_back_in_order(s: &mut Scene) {
     }
     assert_eq!(s.replayed(&Value::Null), [0, 0]);
     s.await_messages(10, 1);
-    s.consumer(&json!({}));
     (0..10).for_each(|n| assert_eq!(s.next().message.body, n.to_string().as_bytes()));
 }
 
 fn only_the_stream_gets_a_message_and_obeys_no_old_header(s: &mut Scene) {
     s.stream(&json!({"allow_rollup_hdrs": true, "allow_atomic": true}));
+    s.consumer(&json!({}));
     s.target(&json!({}));
     s.publish("a");
     let orders = [
@@ -113,6 +115,7 @@ fn a_refusal_says_why_and_keeps_the_letter(s: &mut Scene) {
     let transform = json!({"src": format!("{}.t.>", s.name), "dest": format!("{}.t.t.>", s.name)});
     s.stream(&json!({"subject_transform": transform}));
     s.expect_refusal("C", &all, "no stream stores letters");
+    s.consumer(&json!({}));
     s.target(&json!({}));
     s.expect_refusal("C", &first, "has no letter 1");
     let foreign = format!("foreign.{}", s.name);
@@ -136,10 +139,38 @@ fn a_refusal_says_why_and_keeps_the_letter(s: &mut Scene) {
 
 fn a_full_stream_ends_the_replay(s: &mut Scene) {
     s.stream(&json!({"max_msgs": 2, "discard": "new"}));
+    s.consumer(&json!({}));
     s.target(&json!({}));
     s.write_letters(0..4);
     s.expect_refusal("C", &Value::Null, "letter 3: maximum messages exceeded");
     s.await_messages(2, 2);
+}
+
+fn only_the_consumer_that_failed_gets_it_again(s: &mut Scene) {
+    s.stream(&json!({"retention": "interest"}));
+    s.consumer(&json!({"metadata": {"ext.dead_letter": "term"}}));
+    s.consumer(&json!({"durable_name": "shipping"}));
+    s.target(&json!({}));
+    let ship = |s: &mut Scene| {
+        let delivery = Delivery::of(s.ask("shipping", &json!({"batch": 1})));
+        s.answer(&delivery, "+ACK");
+        [delivery.seq, delivery.consumer_seq]
+    };
+    s.publish("a");
+    assert_eq!(ship(s), [1, 1]);
+    let first = s.expect(1, 1);
+    s.answer(&first, "+TERM");
+    s.await_messages(0, 1);
+    assert_eq!(s.replayed(&Value::Null), [1, 0]);
+    let again = s.expect(2, 1);
+    s.answer(&again, "+ACK");
+
+    // No publisher can hide a message in that way.
+    s.publish_with("a", &format!("NATS/1.0\r\nNats-Replay-For: {}.C\r\n\r\n", s.name), "");
+    assert_eq!(ship(s), [3, 2]);
+    let last = s.expect(3, 1);
+    s.answer(&last, "+ACK");
+    s.await_messages(0, 0);
 }
 
 fn an_interest_stream_needs_a_consumer(s: &mut Scene) {
@@ -159,6 +190,7 @@ fn replays_at_once_from_all_servers_store_each_message_once() {
     let servers = cluster(3, &super::config());
     let mut s = Scene::new(&servers[0], "file", 3);
     s.stream(&json!({}));
+    s.consumer(&json!({}));
     s.target(&json!({}));
     s.move_leader("STREAM", 1);
     s.client.move_leader("STREAM", &s.target_name(), "n3");
@@ -178,6 +210,7 @@ fn a_letter_that_outlives_its_replay_is_not_stored_again() {
     let mut server = Server::start(&super::config());
     let mut s = Scene::new(&server, "file", 1);
     s.stream(&json!({}));
+    s.consumer(&json!({}));
     s.target(&json!({}));
     s.write_letters(0..2);
     s.restart(&mut server, None);
@@ -221,6 +254,7 @@ fn one_permission_is_enough_through_a_domain_or_an_import() {
     for servers in [vec![Server::start(&config)], cluster(3, &config)] {
         let mut s = Scene::new(&servers[0], "file", 1);
         s.stream(&json!({}));
+        s.consumer(&json!({}));
         s.target(&json!({}));
         s.write_letters(0..2);
         for (seq, user, prefix) in [(1, "r", "$JS.D.API.CONSUMER.REPLAY"), (2, "b", "again")] {

@@ -2,7 +2,8 @@
 
 use super::scrape::Scrape;
 use super::sites::{Links, add_consumer, cluster_with_backlog};
-use nats_testkit::eventually;
+use nats_testkit::s3::{Mode, Store};
+use nats_testkit::{Server, eventually};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -15,7 +16,7 @@ const DASHBOARD: &str = include_str!("../../examples/monitoring/dashboard.json")
 const MANUAL: &str = include_str!("../../docs/monitoring.md");
 
 /// Runs promtool, which must succeed. Without it, the test is skipped.
-fn promtool(arguments: [&str; 2], file: &Path) {
+pub fn promtool(arguments: [&str; 2], file: &Path) {
     match Command::new("promtool").args(arguments).arg(file).output() {
         Err(e) if e.kind() == ErrorKind::NotFound => {
             nats_testkit::skips::skip("no promtool on the PATH")
@@ -68,11 +69,16 @@ fn the_examples_and_the_manual_name_what_servers_expose() {
     add_consumer(&mut client, "E", json!({"metadata": extensions}));
     client.api_ok("STREAM.CREATE.R", &json!({"name": "R", "metadata": {"ext.rate.msgs": "9"}}));
     client.api_ok("STREAM.CREATE.M", &json!({"name": "M", "mirror": {"name": "S"}}));
+    client.request("s.a", "NATS/1.0\r\nNats-Rollup: all\r\n\r\n", "");
+    let target = Store::start();
+    target.set_mode(Mode::Denies);
+    let backs_up = Server::start(&crate::backups::config(&target, ""));
+    backs_up.client("a").api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
     let site = Links::start();
     let _device = site.device("device");
     let named: BTreeSet<_> = [ALERTS, DASHBOARD].into_iter().flat_map(metrics_in).collect();
     let exposed = eventually("every metric of the examples is exposed", || {
-        let servers = cluster.iter().chain([&site.hub, &site.leaf]);
+        let servers = cluster.iter().chain([&site.hub, &site.leaf, &backs_up]);
         let scrapes: Vec<_> = servers.map(|server| Scrape::of(server, "consumers=true")).collect();
         let exposed: BTreeSet<_> =
             scrapes.iter().flat_map(Scrape::names).map(String::from).collect();

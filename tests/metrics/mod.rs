@@ -4,5 +4,6 @@ mod examples;
 mod exporter;
 mod figures;
 mod latencies;
+pub mod refusals;
 pub mod scrape;
 mod sites;

@@ -53,6 +53,11 @@ impl Scrape {
         all[0]
     }
 
+    /// Each series with its value.
+    pub fn series(&self) -> impl Iterator<Item = (&String, &f64)> {
+        self.0.iter()
+    }
+
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(|series| name_of(series))
     }

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::operator;
-use crate::Result;
 use crate::conn::Target;
 use crate::settings::{self, Ports};
+use crate::{Result, backups};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {
@@ -27,6 +27,8 @@ pub enum Feature {
     Tls,
     LeafNodes,
     Mqtt,
+    /// Only ours has them.
+    Backups,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,7 +59,11 @@ impl Setup {
             1 => format!("server_name: {}\n", settings::FIRST),
             _ => settings::cluster(ports, node),
         };
+        let (url, every) = (folder.join(backups::FOLDER), backups::EVERY.as_secs());
+        let backup =
+            format!("backup {{ url: '{}', every: '{every}s', key: 'a key' }}", url.display());
         let option = match self.feature {
+            Feature::Backups => &backup,
             Feature::Encryption => "key: 'a key for measurements'",
             Feature::SlowDiskAlways => "sync_interval: always",
             _ => "enabled: true",

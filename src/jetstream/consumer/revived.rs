@@ -1,7 +1,7 @@
 //! The headers of the message in a dead letter: the inverse of what `letters` writes.
 
 use super::letters::PREFIXES;
-use crate::model::StreamConfig;
+use crate::model::{RetentionPolicy, StreamConfig};
 use crate::wire::headers;
 
 /// What follows `Nats-` in the headers that were orders for the first time that the message was
@@ -42,11 +42,10 @@ pub(in crate::jetstream) fn revived_headers(
         SPENT.iter().any(|spent| after(name, spent).is_some())
             || name == b"TTL" && !stream.allow_msg_ttl
     };
-    headers::append(
-        &mut block,
-        headers::REPLAY_FOR,
-        format!("{}.{consumer}", stream.name).as_bytes(),
-    );
+    if stream.retention != RetentionPolicy::WorkQueue {
+        let name = format!("{}.{consumer}", stream.name);
+        headers::append(&mut block, headers::REPLAY_FOR, name.as_bytes());
+    }
     headers::append(&mut block, b"Nats-Msg-Id", id.as_bytes());
     for line in letter.split(|byte| *byte == b'\n').skip(1) {
         let Some(colon) = memchr::memchr(b':', line) else { continue };
