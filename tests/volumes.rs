@@ -14,7 +14,9 @@ const RESERVE: &str = "jetstream/.snap-staging/reserve";
 /// A server whose store is a volume in a namespace of its own, and the way to that volume from outside.
 /// `None` if this machine cannot `mount` it with these flags of `unshare`.
 fn on_volume(unshare: &str, mount: &str) -> Option<(Server, PathBuf)> {
-    let mut server = Server::stopped("n1", JETSTREAM);
+    // The default limit would refuse messages before a small volume does.
+    let mut server =
+        Server::stopped("n1", &JETSTREAM.replace("store_dir", "max_file_store: 1GB, store_dir"));
     fs::create_dir(server.store()).unwrap();
     let with_volume =
         |then: &str| format!("exec unshare --mount {unshare} sh -c '{mount} && {then}'");
@@ -102,11 +104,6 @@ fn a_disk_that_refuses_only_large_messages_counts_as_full() {
     else {
         return;
     };
-    server.configure(&JETSTREAM.replace("store_dir", "max_file_store: 1GB, store_dir"));
-    server.signal(rustix::process::Signal::HUP);
-    eventually("the limit is raised", || {
-        (server.get("/varz")["jetstream"]["config"]["max_storage"] == 1 << 30).then_some(())
-    });
     let mut client = with_streams(&server);
     publish_until_refused(&mut client);
     let scrape = eventually("the gauge and the log say so", || {

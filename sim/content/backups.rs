@@ -101,11 +101,6 @@ impl Author {
                 state = serde_json::from_slice(&content).map_err(unreadable)?;
             }
         }
-        ensure!(
-            state.messages == held.len() as u64,
-            "backup of no state",
-            "{state:?} with {held:?}"
-        );
         Ok(Some(Restorable { state: Seen { last_seq: state.last_seq, held }, consumers }))
     }
 

@@ -103,7 +103,8 @@ impl Export {
             parts.push((segment, object, contents.held.between(segment.first, segment.last)));
         }
         let (pieces, own) = (parts.len() + 2, repository.clone());
-        let step = move |part| piece(own.clone(), series.clone(), part);
+        let number = found.number;
+        let step = move |part| piece(own.clone(), (series.clone(), number), part);
         let segments = Ahead::new(&repository.tasks, parts, step);
         let request = json::compact(&described);
         Ok(Self { request, name: described.config.name, pieces, head, segments, end })
@@ -128,12 +129,16 @@ impl Export {
 
 async fn piece(
     repository: Repository,
-    series: SeriesName,
+    (series, run): (SeriesName, u64),
     (segment, listed, held): (Segment, Object, Gaps),
 ) -> Result<Vec<u8>, Error> {
     let (object, content) = repository.segment(&series, &segment, Some(listed)).await?;
     if object == segment.object() && held.len() == segment.messages {
         return Ok(content);
+    }
+    if object != segment.object() {
+        // Once a run is removed, its messages are erased from the segments that later runs need.
+        repository.run(&series, run).await?;
     }
     segment::select(&content, &held).ok_or_else(|| Error::Damaged(series.path(&object)))
 }

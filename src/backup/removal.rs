@@ -10,6 +10,17 @@ use std::time::Duration;
 /// How often an erasure begins again because another server has replaced a segment first.
 const ERASE_TRIES: usize = 5;
 
+/// What is left after old runs are removed.
+#[derive(Default)]
+pub(super) struct Pruned {
+    /// When the next run can go.
+    pub next_ns: Option<i64>,
+    /// The number of the oldest run.
+    pub oldest: u64,
+    /// The sequences in its segments that no run holds.
+    pub unheld: Gaps,
+}
+
 impl Repository {
     /// Deletes runs first, so that each one that is listed is whole.
     async fn delete(
@@ -39,16 +50,16 @@ impl Repository {
         Ok(())
     }
 
-    /// Removes the runs before the one that was the last `keep_ns` ago, and what only they list. Returns when
-    /// the next one can go.
+    /// Removes the runs before the one that was the last `keep_ns` ago, and what only they list.
     pub(super) async fn prune(
         &self,
         series: &SeriesName,
         listing: &Listing,
         keep_ns: i64,
-    ) -> Result<Option<i64>, Error> {
+    ) -> Result<Pruned, Error> {
         let (runs, now_ns) = (&listing.runs, self.now_ns());
-        let Some(first) = runs.first() else { return Ok(None) };
+        let Some(first) = runs.first() else { return Ok(Pruned::default()) };
+        let again = || Pruned { next_ns: Some(now_ns), ..Pruned::default() };
         let oldest = self.last_run_until(series, runs, now_ns.saturating_sub(keep_ns)).await?;
         let oldest = oldest.map_or(*first, |run| run.number);
         let next = runs.iter().copied().find(|number| *number > oldest);
@@ -56,15 +67,16 @@ impl Repository {
         // ignored `If-None-Match` and let a former leader replace it, so two later ones count, too.
         let mut asked = vec![oldest, next.unwrap_or(oldest), listing.last_run()];
         asked.dedup();
-        let (mut listed, mut next_ns) = (SortedSet::new(), None);
+        let (mut listed, mut next_ns, mut unheld) = (SortedSet::new(), None, None);
         for number in asked {
             let Some(run) = unless_damaged(self.run(series, number).await)? else {
-                return Ok(Some(now_ns));
+                return Ok(again());
             };
             let Some((contents, _)) = unless_damaged(self.contents(series, &run).await)? else {
-                return Ok(Some(now_ns));
+                return Ok(again());
             };
             listed.extend(contents.segments.iter().map(|it| it.id).chain([run.header.base_id]));
+            unheld = Some(unheld.unwrap_or_else(|| contents.covered()).without(&contents.held));
             if Some(number) == next {
                 next_ns = Some(run.header.time.unix_ns().saturating_add(keep_ns));
             }
@@ -74,7 +86,7 @@ impl Repository {
             None => object.run == oldest,
         };
         self.delete(series, listing, oldest, stays).await?;
-        Ok(next_ns)
+        Ok(Pruned { next_ns, oldest, unheld: unheld.unwrap_or_default() })
     }
 
     /// Marks the series of a deleted stream as ended, and removes it `keep` later. Returns when to call this
@@ -96,7 +108,7 @@ impl Repository {
             self.put(series, mark, Vec::new()).await?;
         }
         let next_ns = match self.opens(series) {
-            true => self.prune(series, &listing, keep_ns).await?,
+            true => self.prune(series, &listing, keep_ns).await?.next_ns,
             false => None,
         };
         let earliest_ns = now_ns.saturating_add(keep_ns / 100);
@@ -108,9 +120,19 @@ impl Repository {
     /// # Errors
     /// If the target fails.
     pub async fn erase(&self, series: &SeriesName, seqs: &Gaps) -> Result<(), Error> {
+        self.erase_up_to(series, u64::MAX, seqs).await
+    }
+
+    /// The same for the segments that were sent for the runs up to `run`.
+    pub(super) async fn erase_up_to(
+        &self,
+        series: &SeriesName,
+        run: u64,
+        seqs: &Gaps,
+    ) -> Result<(), Error> {
         for _ in 0..ERASE_TRIES {
             let (listing, mut is_done) = (self.list(series).await?, true);
-            for object in &listing.objects {
+            for object in listing.objects.iter().filter(|object| object.run <= run) {
                 is_done &= self.erase_from(series, &listing, *object, seqs).await?;
             }
             if is_done {

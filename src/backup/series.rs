@@ -1,6 +1,7 @@
 //! Adds runs to a series.
 
 use super::names::{Kind, Listing, Object, SeriesName};
+use super::removal::Pruned;
 use super::repository::unless_damaged;
 use super::run::{self, Contents, Documents, Header, Segment, document};
 use super::{Error, Repository, SegmentWriter, segment};
@@ -16,6 +17,9 @@ const SMALL: (u64, usize) = (64 << 10, 256);
 const BASE_BYTES_MIN: u64 = 4 << 10;
 /// A series that changes is listed so many times within `keep`.
 const REVIEWS: i64 = 100;
+/// Removed messages that share a segment with others are erased so many times within `keep`. Each time may send
+/// the whole stream again. The times are fixed, so that changes of the leader add none.
+const SWEEPS: i64 = 4;
 
 /// A series as its writer knows it.
 pub struct Series {
@@ -31,6 +35,9 @@ pub struct Series {
     is_outdated: bool,
     /// When old runs are to be removed.
     review_ns: Option<i64>,
+    /// When removed messages are erased next, and those that this writer has erased.
+    sweep_ns: i64,
+    swept: Gaps,
 }
 
 impl Series {
@@ -52,6 +59,7 @@ impl Series {
         }
         let is_outdated = last.is_none() || listing.ended_ns().is_some();
         let (last_header, (contents, base)) = last.unwrap_or_default();
+        let has_removed = !contents.covered().without(&contents.held).is_empty();
         let mut series = Self {
             repository: repository.clone(),
             name,
@@ -61,8 +69,11 @@ impl Series {
             base,
             contents,
             is_outdated,
-            review_ns: (listing.runs.len() > 1).then_some(i64::MIN),
+            review_ns: (listing.runs.len() > 1 || has_removed).then_some(i64::MIN),
+            sweep_ns: 0,
+            swept: Gaps::default(),
         };
+        series.plan_sweep();
         series.forget_missing(&listing);
         Ok(series)
     }
@@ -185,6 +196,11 @@ impl Series {
         Ok(())
     }
 
+    fn plan_sweep(&mut self) {
+        let (now_ns, every_ns) = (self.repository.now_ns(), (self.keep_ns / SWEEPS).max(1));
+        self.sweep_ns = (now_ns - now_ns.rem_euclid(every_ns)).saturating_add(every_ns);
+    }
+
     fn earliest_review_ns(&self) -> i64 {
         self.repository.now_ns().saturating_add(self.keep_ns / REVIEWS)
     }
@@ -203,7 +219,18 @@ impl Series {
             return Err(Error::Overtaken);
         }
         self.forget_missing(&listing);
-        let next_ns = self.repository.prune(&self.name, &listing, self.keep_ns).await?;
+        let Pruned { mut next_ns, oldest, unheld } =
+            self.repository.prune(&self.name, &listing, self.keep_ns).await?;
+        let unswept = unheld.without(&self.swept);
+        if self.repository.now_ns() >= self.sweep_ns {
+            self.plan_sweep();
+            if !unswept.is_empty() {
+                self.repository.erase_up_to(&self.name, oldest, &unswept).await?;
+                self.swept = unheld;
+            }
+        } else if !unswept.is_empty() {
+            next_ns = Some(next_ns.unwrap_or(i64::MAX).min(self.sweep_ns));
+        }
         self.review_ns = next_ns.map(|next_ns| next_ns.max(self.earliest_review_ns()));
         Ok(())
     }

@@ -49,8 +49,7 @@ fn each_damaged_or_missing_object_is_named_and_earlier_states_stay() {
             assert!(code == 1 && said.contains(&problem), "{code}: {said}");
             let answer =
                 try_restore(&server, &json!({"account": "A", "stream": "S", "as": "LAST"}));
-            assert!(answer.to_string().contains(&problem), "{answer}");
-            assert_eq!(answer["error"].is_null(), object == &run, "{answer}");
+            assert!(answer["error"].to_string().contains(&problem), "{answer}");
             assert_eq!(messages_at(&server, &times[0]).len(), 1);
             fs::write(object, whole).unwrap();
         }

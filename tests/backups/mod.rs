@@ -3,6 +3,7 @@
 mod content;
 mod damage;
 mod retention;
+mod seaweed;
 mod sharing;
 mod target;
 

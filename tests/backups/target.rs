@@ -67,7 +67,7 @@ fn a_target_that_fails_holds_up_no_client_and_shows_in_monitoring() {
     let error = eventually("/varz has the cause", || {
         server.get("/varz")["backup"]["error"].as_str().map(str::to_owned)
     });
-    assert!(error.contains("403 AccessDenied"), "{error}");
+    assert!(error.contains("AccessDenied"), "{error}");
     assert_eq!(
         Scrape::of(&server, "").one("nats_jetstream_backup_failing", r#"cause="target""#),
         1.0

@@ -110,5 +110,7 @@ fn stored_unknown_keys_are_reported_and_may_stay() {
     assert_eq!(metric(&server, "nats_consumer_extensions_active"), Some(0.0));
     assert_refused(&mut client, "STREAM.UPDATE.S", &stream(&changed), "ext.mine");
     assert_refused(&mut client, "CONSUMER.CREATE.S.C", &consumer(&changed), "ext.mine");
-    assert!(client.api_ok("STREAM.UPDATE.S", &stream(&json!({})))["ext"].is_null());
+    assert!(
+        client.api_ok("STREAM.UPDATE.S", &stream(&json!({"ext.mine": "off"})))["ext"].is_null()
+    );
 }

@@ -388,7 +388,7 @@ fn other_reasons_and_a_removed_key_give_no_letter(s: &mut Scene) {
     s.answer(&terminated, "+TERM");
     s.fail_next("-NAK");
     s.await_info("/ext/dead_letter/pending", 2);
-    s.consumer(&json!({"max_deliver": 1}));
+    s.consumer(&json!({"max_deliver": 1, "metadata": {"ext.dead_letter": "off"}}));
     assert!(s.await_info("/num_ack_pending", 0)["ext"].is_null());
     s.target(&json!({}));
     s.await_messages(2, 0);
@@ -425,7 +425,7 @@ fn the_log_tells_of_failing_letters_and_of_their_end() {
     s.fail_next("+TERM");
     let await_line = |line| eventually(line, || server.log().contains(line).then_some(()));
     await_line("wait: no stream has confirmed the letter of message 1");
-    s.consumer(&json!({"max_deliver": 1}));
+    s.consumer(&json!({"max_deliver": 1, "metadata": {"ext.dead_letter": "off"}}));
     await_line("An update has turned off ext.dead_letter of JetStream consumer 'A > ");
 }
 

@@ -241,7 +241,7 @@ fn changed_limits_apply_at_once(s: &mut Scene) {
     s.publish("free free free free");
     (7..=10).for_each(|seq| drop(s.expect(seq, 1)));
     s.publish("free");
-    s.consumer(&json!({}));
+    s.consumer(&json!({"metadata": {"ext.max_ack_pending_per_subject": "off"}}));
     for seq in [4, 5, 11] {
         s.expect(seq, 1);
     }

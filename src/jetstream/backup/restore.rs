@@ -12,7 +12,7 @@ use crate::broker::{
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::AdvisoryClient;
 use crate::jetstream::stream::JsAccount;
-use crate::model::Time;
+use crate::model::{StreamState, Time};
 use crate::store::file::layout;
 use crate::wire::subject;
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,7 @@ struct Restored {
 struct Answer {
     error: Option<ApiError>,
     deliver_subject: String,
+    state: StreamState,
 }
 
 /// Takes the requests, until it is dropped.
@@ -262,9 +263,9 @@ impl Backups {
         let sent = client.send(&mut export, &to).await;
         // An archive without its end is refused, which frees the stream's name at once.
         let ended = client.ask(&to, b"", if sent.is_ok() { LAST_PATIENCE } else { PATIENCE }).await;
-        sent.and(ended)?;
+        let messages = sent.and(ended)?.state.messages;
         let (account, stream) = (header.account.clone(), name.to_owned());
-        Ok(Some(Restored { account, stream, time: header.time, messages: header.messages }))
+        Ok(Some(Restored { account, stream, time: header.time, messages }))
     }
 }
 

@@ -118,6 +118,9 @@ impl Refusals {
     /// Counts messages that were refused with an error, whether or not their publishers wait for it.
     #[cold]
     pub fn count(&self, error: &ApiError, messages: u64, now_ns: i64) {
+        if messages == 0 {
+            return;
+        }
         let (cause, time) = (Cause::of(error), Time::from_unix_ns(now_ns));
         let (mut all, error) = (self.0.lock(), error.clone());
         match all.iter_mut().find(|it| it.cause == cause) {
