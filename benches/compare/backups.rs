@@ -22,9 +22,11 @@ pub const EVERY: Duration = Duration::from_secs(2);
 /// The target, in a server's folder.
 pub const FOLDER: &str = "backups";
 
+type Measure = fn(&Args) -> Result<String>;
+
 /// Prints a line for each goal.
 pub fn run(args: &Args) -> Result<()> {
-    let goals: [(_, fn(&Args) -> Result<String>); 3] =
+    let goals: [(_, Measure); 3] =
         [("publish", publishing), ("large", large_stream), ("many", many_streams)];
     for (name, measure) in goals.into_iter().filter(|(name, _)| args.selects(name)) {
         println!("{name}: {}", measure(args)?);

@@ -48,6 +48,23 @@ pub struct Found {
     next_damage: Option<Error>,
 }
 
+impl Found {
+    /// The warning that another stream has taken the name of this run's, which was never deleted.
+    pub fn was_created_again(&self) -> String {
+        let Header { messages, time, .. } = &self.header;
+        format!(
+            "{} was created again after a loss; the lost one has {messages} messages as of {time}, and returns if \
+             you name that time",
+            self.header.label()
+        )
+    }
+
+    /// Whether it is a run of this series.
+    pub fn is_of(&self, series: &SeriesName) -> bool {
+        self.series == *series
+    }
+}
+
 /// The result of a [`Selection`].
 #[derive(Debug, Default)]
 pub struct Chosen {
@@ -91,6 +108,12 @@ impl Selection {
             let text = format!("{label} has backups of the sites {sites:?}; name one");
             return chosen.errors.push(Error::Selection(text));
         }
+        // An application may have declared its stream on a new cluster before anybody restored it.
+        if let Some(lost) =
+            runs.last().filter(|before| !before.is_deleted && !found.header.is_restored)
+        {
+            chosen.warnings.push(lost.was_created_again());
+        }
         match (&found.next_damage, self.at_ns) {
             _ if found.is_deleted && self.stream.is_none() => return,
             (Some(damage), None) => {
@@ -118,7 +141,7 @@ impl Repository {
         let others = series.extract_if(.., |series| !self.opens(series)).count();
         let text = format!("{others} series of backups have another key, or none");
         match series.is_empty() && others > 0 {
-            true => Err(Error::Selection(format!("wrong key: {text}"))),
+            true => Err(Error::Selection(format!("wrong or missing key: {text}"))),
             false => Ok((series, (others > 0).then_some(text))),
         }
     }
@@ -158,18 +181,20 @@ impl Repository {
         }
         if by_name.is_empty() && chosen.resolvers.is_empty() && chosen.errors.is_empty() {
             return Err(Error::Selection(match Vec::from_iter(other_sites) {
-                sites if sites.is_empty() => {
-                    "no backup has these names and is as old as that time".into()
-                }
+                sites if sites.is_empty() => match selection.at_ns {
+                    Some(_) => "no backup has these names and is as old as that time".into(),
+                    None => "no backup has these names".into(),
+                },
                 sites => format!("only the sites {sites:?} have such backups; name one"),
             }));
         }
         by_name.into_values().for_each(|runs| selection.pick(runs, &mut chosen));
+        self.align_mirrors(&mut chosen).await?;
         chosen.resolvers.order_by_key(|found| std::cmp::Reverse(found.header.time.unix_ns()));
         Ok(chosen)
     }
 
-    async fn find(self, series: SeriesName, at_ns: i64) -> Result<Option<Found>, Error> {
+    pub(super) async fn find(self, series: SeriesName, at_ns: i64) -> Result<Option<Found>, Error> {
         let listing = self.list(&series).await?;
         let Some(first) = listing.runs.first() else { return Ok(None) };
         let Some(Run { number, header, .. }) =

@@ -8,7 +8,7 @@ use crate::base::duration::GoDuration;
 use crate::base::json;
 use crate::model::{RetentionPolicy, StreamConfig, StreamState};
 use crate::store::archive::{Entry, Writer};
-use crate::store::file::snapshot::{self, Consumer};
+use crate::store::file::snapshot::{self, Consumer, Remembered};
 use crate::store::file::state::Gaps;
 use crate::store::s2_stream::Packer;
 use serde::Serialize;
@@ -26,6 +26,17 @@ pub struct Export {
     end: Option<Vec<u8>>,
 }
 
+/// How the names of buckets' streams begin, and how their subjects do.
+const BUCKETS: [(&str, &str); 2] = [("KV_", "$KV."), ("OBJ_", "$O.")];
+
+/// How the subjects of a bucket begin, and those of its copy. `None` unless both streams are named as buckets.
+fn bucket_prefixes(names: [&str; 2]) -> Option<[String; 2]> {
+    BUCKETS.iter().find_map(|(kind, start)| {
+        let [from, to] = names.map(|name| Some(format!("{start}{}.", name.strip_prefix(kind)?)));
+        Some([from?, to?])
+    })
+}
+
 #[derive(Serialize)]
 struct Described {
     config: StreamConfig,
@@ -33,7 +44,7 @@ struct Described {
     #[serde(skip)]
     consumers: Vec<Consumer>,
     #[serde(skip)]
-    ids: String,
+    remembered: Remembered,
 }
 
 impl Described {
@@ -43,21 +54,24 @@ impl Described {
         let mut consumers = consumers.collect::<Option<Vec<Consumer>>>()?;
         let pending = consumers.iter_mut().flat_map(|it| it.state.pending.values_mut());
         pending.for_each(|pending| pending.timestamp = time_ns);
-        let ids = documents.get(document::IDS).map(|ids| String::from_utf8_lossy(ids));
         Some(Self {
             config: json::from_slice_exactly(documents.get(document::CONFIG)?).ok()?,
             state: json::from_slice_exactly(documents.get(document::STATE)?).ok()?,
             consumers,
-            ids: ids.unwrap_or_default().into_owned(),
+            remembered: json::from_slice_exactly(documents.get(document::REMEMBERED)?).ok()?,
         })
     }
 
     /// Makes it a stream that can stand beside the original: it takes no messages, sends none unasked, and
-    /// lets none expire.
-    fn make_copy(&mut self, name: &str) {
+    /// lets none expire. A bucket's copy is a bucket, with the subjects that `prefixes` give it.
+    fn make_copy(&mut self, name: &str, prefixes: Option<&[String; 2]>) {
         let config = &mut self.config;
         name.clone_into(&mut config.name);
-        (config.subjects, config.sources) = (Vec::new(), Vec::new());
+        let renamed = |it: &String| {
+            prefixes.and_then(|[from, to]| Some(format!("{to}{}", it.strip_prefix(from)?)))
+        };
+        (config.subjects, config.sources) =
+            (config.subjects.iter().filter_map(renamed).collect(), Vec::new());
         (config.mirror, config.subject_transform, config.republish) = (None, None, None);
         (config.mirror_direct, config.allow_msg_schedules, config.allow_msg_ttl) =
             (false, false, false);
@@ -65,13 +79,15 @@ impl Described {
         if config.retention == RetentionPolicy::Interest {
             config.retention = RetentionPolicy::Limits;
         }
-        self.consumers.retain(|consumer| consumer.config.deliver_subject.is_empty());
+        self.consumers
+            .retain(|consumer| consumer.config.deliver_subject.is_empty() && prefixes.is_none());
     }
 
     /// The first and the last piece of the archive.
     fn ends(&self, time_ns: i64) -> Option<[Vec<u8>; 2]> {
         let mut head = Writer::new(Packer::new(Vec::new()));
-        snapshot::write_head(&mut head, (&self.state, &self.ids), &self.consumers, time_ns).ok()?;
+        snapshot::write_head(&mut head, (&self.state, &self.remembered), &self.consumers, time_ns)
+            .ok()?;
         let mut end = Writer::continued(Packer::new(Vec::new()));
         end.entry(&Entry::default()).ok()?;
         Some([head.finish().ok()?.finish().ok()?, end.finish().ok()?.finish().ok()?])
@@ -93,7 +109,8 @@ impl Export {
         let (contents, _) = repository.contents(&series, &run).await?;
         let damaged = || Error::Damaged(series.path(&Object::run(found.number)));
         let mut described = Described::read(&contents.documents, time_ns).ok_or_else(damaged)?;
-        copy_name.into_iter().for_each(|name| described.make_copy(name));
+        let prefixes = copy_name.and_then(|name| bucket_prefixes([&found.header.stream, name]));
+        copy_name.into_iter().for_each(|name| described.make_copy(name, prefixes.as_ref()));
         described.state.consumer_count = described.consumers.len() as u64;
         let [head, end] = described.ends(time_ns).ok_or_else(damaged)?.map(Some);
         let (listing, mut parts) = (repository.list(&series).await?, Vec::new());
@@ -104,7 +121,7 @@ impl Export {
         }
         let (pieces, own) = (parts.len() + 2, repository.clone());
         let number = found.number;
-        let step = move |part| piece(own.clone(), (series.clone(), number), part);
+        let step = move |part| piece(own.clone(), (series.clone(), number), part, prefixes.clone());
         let segments = Ahead::new(&repository.tasks, parts, step);
         let request = json::compact(&described);
         Ok(Self { request, name: described.config.name, pieces, head, segments, end })
@@ -131,14 +148,16 @@ async fn piece(
     repository: Repository,
     (series, run): (SeriesName, u64),
     (segment, listed, held): (Segment, Object, Gaps),
+    prefixes: Option<[String; 2]>,
 ) -> Result<Vec<u8>, Error> {
     let (object, content) = repository.segment(&series, &segment, Some(listed)).await?;
-    if object == segment.object() && held.len() == segment.messages {
+    if object == segment.object() && held.len() == segment.messages && prefixes.is_none() {
         return Ok(content);
     }
     if object != segment.object() {
         // Once a run is removed, its messages are erased from the segments that later runs need.
         repository.run(&series, run).await?;
     }
-    segment::select(&content, &held).ok_or_else(|| Error::Damaged(series.path(&object)))
+    segment::select(&content, &held, prefixes.as_ref())
+        .ok_or_else(|| Error::Damaged(series.path(&object)))
 }

@@ -19,6 +19,7 @@
 //! | `series.rs` | adding runs to a series |
 //! | `removal.rs` | removing old runs, deleted streams and erased messages |
 //! | `catalog.rs` | finding the runs to restore, and listing and checking all |
+//! | `origins.rs` | the order of a restore, and mirrors that are ahead |
 //! | `export.rs` | a run as the archive that `STREAM.RESTORE` takes |
 //! | `ahead.rs` | doing several steps at once |
 //!
@@ -28,6 +29,7 @@ mod ahead;
 mod catalog;
 mod export;
 mod names;
+mod origins;
 mod removal;
 mod repository;
 mod run;
@@ -40,6 +42,7 @@ pub use ahead::Ahead;
 pub use catalog::{Chosen, Found, Selection, Summary, parse_time};
 pub use export::Export;
 pub use names::SeriesName;
+pub use origins::in_stages;
 pub use repository::Repository;
 pub use run::{Documents, Header, decode as decode_run, document};
 pub use segment::{SegmentWriter, count as count_messages};

@@ -23,8 +23,8 @@ pub mod document {
     pub const CONFIG: &str = "config";
     /// The stream's state.
     pub const STATE: &str = "state";
-    /// The ids of removed messages, as an archive has them.
-    pub const IDS: &str = "ids";
+    /// What it knows of removed messages, as an archive has it.
+    pub const REMEMBERED: &str = "remembered";
     /// A consumer's configuration and state, by its name.
     pub const CONSUMERS: &str = "consumers/";
     /// An account's JWT, by its key. A series without the names of an account and a stream has these.
@@ -54,6 +54,14 @@ pub struct Header {
     pub account: String,
     /// The stream's name.
     pub stream: String,
+    /// Whether it was restored from a backup.
+    pub is_restored: bool,
+    /// The streams of its account that it copies.
+    pub origins: Vec<String>,
+    /// Whether it is a mirror.
+    pub is_mirror: bool,
+    /// Its last sequence.
+    pub last_seq: u64,
     /// The number of its messages.
     pub messages: u64,
     /// Their size.

@@ -105,13 +105,24 @@ pub(super) fn time_of(content: &[u8], seq: u64) -> Option<i64> {
 }
 
 /// The entries of the `wanted` messages that are not erased. `None` if the segment lacks one.
-pub(super) fn select(content: &[u8], wanted: &Gaps) -> Option<Vec<u8>> {
+/// A subject that begins with the first of `prefixes` gets the second in its place.
+pub(super) fn select(
+    content: &[u8],
+    wanted: &Gaps,
+    prefixes: Option<&[String; 2]>,
+) -> Option<Vec<u8>> {
     let (mut packed, mut found) = (Packed::new(), 0);
     read(content, |message| {
         if wanted.contains(message.seq) {
             found += 1;
+            let renamed = prefixes.and_then(|[from, to]| {
+                Some([to.as_bytes(), message.subject.strip_prefix(from.as_bytes())?].concat())
+            });
             if !message.subject.is_empty() {
-                packed.push(message);
+                packed.push(&Message {
+                    subject: renamed.as_deref().unwrap_or(message.subject),
+                    ..*message
+                });
             }
         }
     })?;

@@ -97,7 +97,7 @@ impl Series {
 
     /// Whether the last run has these documents. Ids do not count, since they change with time alone.
     pub fn has(&self, documents: &Documents) -> bool {
-        let counts = |(name, _): &(&String, &Bytes)| *name != document::IDS;
+        let counts = |(name, _): &(&String, &Bytes)| *name != document::REMEMBERED;
         !self.is_outdated
             && self.contents.documents.iter().filter(counts).eq(documents.iter().filter(counts))
     }

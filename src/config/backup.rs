@@ -132,7 +132,14 @@ pub(super) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Result<BackupOptions, Co
             }
             Some(Key::Every) => backup.every = time(entry)?,
             Some(Key::Keep) => backup.keep = time(entry)?,
-            Some(Key::Key) => backup.key = cx.secret(entry)?.into(),
+            Some(Key::Key) => {
+                backup.key = cx.secret(entry)?.into();
+                if backup.key.is_empty() {
+                    return Err(entry.error(
+                        "the key of backups is empty; leave it out if they are not to be encrypted",
+                    ));
+                }
+            }
             Some(Key::Endpoint) => backup.endpoint = endpoint(entry)?,
             Some(Key::Region) => backup.region = entry.text()?,
             Some(Key::AccessKey) => backup.access_key = cx.secret(entry)?.into(),

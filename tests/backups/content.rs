@@ -93,7 +93,7 @@ fn a_new_cluster_gets_all_streams_of_all_accounts_with_ids_and_consumers() {
     assert!(
         servers[2]
             .log()
-            .contains(r#"User "sys" of account "SYS" at "127.0.0.1" restores from backups"#)
+            .contains(r#"User "sys" of account "SYS" at "127.0.0.1" restores the stream "B > S""#)
     );
 }
 

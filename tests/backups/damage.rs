@@ -72,7 +72,13 @@ fn a_wrong_key_is_no_damage_and_objects_show_no_message() {
         let (code, said) = command(&server, &args);
         assert!(code == 2 && said.contains("key") && !said.contains("damaged"), "{code}: {said}");
     }
-    server.configure(&config_for(url, "").replace("store_dir", "key: of_the_store, store_dir"));
-    let tested = server.command().arg("-t").output().unwrap();
-    assert!(!tested.status.success() && String::from_utf8_lossy(&tested.stderr).contains("key"));
+    let of_encrypted_store =
+        config_for(url, "").replace("store_dir", "key: of_the_store, store_dir");
+    for config in [of_encrypted_store, config_for(url, "key: ''")] {
+        server.configure(&config);
+        let tested = server.command().arg("-t").output().unwrap();
+        assert!(
+            !tested.status.success() && String::from_utf8_lossy(&tested.stderr).contains("key")
+        );
+    }
 }

@@ -1,6 +1,7 @@
 //! The backups that servers keep: each promise of `docs/backups.md`. The simulator checks them under faults.
 
 mod content;
+mod copies;
 mod damage;
 mod retention;
 mod seaweed;

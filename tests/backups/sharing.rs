@@ -23,6 +23,27 @@ fn a_stream_that_is_created_again_leaves_the_first_one_restorable() {
 }
 
 #[test]
+fn a_restore_names_a_lost_stream_that_an_application_has_created_again() {
+    let target = Store::start();
+    let lost = Server::start(&config(&target, ""));
+    let mut client = lost.client("a");
+    create(&mut client, "S", &json!({}));
+    publish(&mut client, "S.a", "old");
+    backed_up(&mut client, "S");
+    drop(lost);
+
+    let server = Server::start(&config(&target, ""));
+    let mut client = server.client("a");
+    create(&mut client, "S", &json!({}));
+    let early = restore(&server, &json!({}));
+    backed_up(&mut client, "S");
+    assert_eq!(restore(&server, &json!({})), early);
+    let time =
+        early["warnings"][0].as_str().unwrap().split_once("has 1 messages as of ").unwrap().1;
+    assert_eq!(messages_at(&server, time.split(',').next().unwrap()), ["1 old"]);
+}
+
+#[test]
 fn two_sites_share_a_url() {
     let target = Store::start();
     let sites = ["east", "west"].map(|name| {

@@ -26,6 +26,12 @@ fn refuses_unknown_keys(server: &Server) {
     assert_refused(&mut client, "STREAM.CREATE.S", &stream(&unknown), "ext.nothing");
     assert!(client.api_ok("STREAM.CREATE.S", &stream(&plain))["ext"].is_null());
     assert_refused(&mut client, "STREAM.UPDATE.S", &stream(&unknown), "ext.nothing");
+    assert_refused(
+        &mut client,
+        "STREAM.UPDATE.S",
+        &stream(&json!({"ext.typo": "off"})),
+        "ext.typo",
+    );
     assert_refused(&mut client, "CONSUMER.CREATE.S.C", &consumer(&unknown), "ext.nothing");
     assert!(client.api_ok("CONSUMER.CREATE.S.C", &consumer(&plain))["ext"].is_null());
     assert_refused(&mut client, "CONSUMER.CREATE.S.C", &consumer(&unknown), "ext.nothing");

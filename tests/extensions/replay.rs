@@ -11,6 +11,7 @@ statements!(
     a_refusal_says_why_and_keeps_the_letter,
     a_full_stream_ends_the_replay,
     only_the_consumer_that_failed_gets_it_again,
+    a_consumer_that_acks_all_does_not_keep_what_it_passes_over,
     an_interest_stream_needs_a_consumer,
 );
 
@@ -170,6 +171,24 @@ fn only_the_consumer_that_failed_gets_it_again(s: &mut Scene) {
     assert_eq!(ship(s), [3, 2]);
     let last = s.expect(3, 1);
     s.answer(&last, "+ACK");
+    s.await_messages(0, 0);
+}
+
+fn a_consumer_that_acks_all_does_not_keep_what_it_passes_over(s: &mut Scene) {
+    s.stream(&json!({"retention": "interest"}));
+    s.consumer(&json!({"metadata": {"ext.dead_letter": "term"}}));
+    s.consumer(&json!({"durable_name": "all", "ack_policy": "all"}));
+    s.target(&json!({}));
+    s.publish("a");
+    let open = Delivery::of(s.ask("all", &json!({"batch": 1})));
+    let first = s.expect(1, 1);
+    s.answer(&first, "+TERM");
+    s.await_messages(1, 1);
+    assert_eq!(s.replayed(&Value::Null), [1, 0]);
+    let again = s.expect(2, 1);
+    assert!(s.ask("all", &json!({"batch": 1, "no_wait": true})).is_status());
+    s.answer(&again, "+ACK");
+    s.answer(&open, "+ACK");
     s.await_messages(0, 0);
 }
 

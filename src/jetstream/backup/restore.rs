@@ -2,8 +2,9 @@
 //! account, as a client would. So the account's limits and the cluster's placement apply.
 
 use super::Backups;
-use crate::backup::{Ahead, Error, Export, Found, Selection, parse_time};
+use crate::backup::{Ahead, Error, Export, Found, Header, Selection, in_stages, parse_time};
 use crate::base::json::{self, Decoder, is_zero};
+use crate::base::text::quote;
 use crate::broker::batch::Publisher;
 use crate::broker::{
     Account, Arrival, Endpoint, Hears, Post, Posts, Requester, ScopedSubscription, Sender, Service,
@@ -11,8 +12,9 @@ use crate::broker::{
 };
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::AdvisoryClient;
+use crate::jetstream::metadata;
 use crate::jetstream::stream::JsAccount;
-use crate::model::{StreamState, Time};
+use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::file::layout;
 use crate::wire::subject;
 use serde::{Deserialize, Serialize};
@@ -147,7 +149,6 @@ impl Service for Requests {
             self.backups.spawn(async move {
                 let backups = &requests.backups;
                 let who = client.unwrap_or_else(|| "A client of another server".to_owned());
-                backups.ctx.hub.log.info(format_args!("{who} restores from backups"));
                 let mut response = Response::default();
                 if let Err(error) = Box::pin(backups.restore(request, &mut response)).await {
                     backups
@@ -157,12 +158,28 @@ impl Service for Requests {
                         .warn(format_args!("Restoring from backups has failed: {error}"));
                     response.error = Some(errors::stream_restore(error));
                 }
+                for Restored { account, stream, time, .. } in &response.restored {
+                    let what = quote(format!("{account} > {stream}").as_bytes());
+                    backups.ctx.hub.log.info(format_args!(
+                        "{who} restores the stream {what} from the backup of {time}"
+                    ));
+                }
                 drop(running);
                 service::publish(&backups.ctx.hub, &requests.endpoint, |posts| {
                     requests.respond(&reply, &response, posts);
                 });
             });
         }
+    }
+}
+
+/// When the stream of a name was created, and its configuration.
+fn existing(account: &JsAccount, name: &str) -> Option<(Time, Arc<StreamConfig>)> {
+    match account.node() {
+        Some(node) => {
+            node.stream(&account.account.name, name).map(|it| (it.created, it.config.clone()))
+        }
+        None => account.stream(name).ok().map(|it| (it.created, it.config())),
     }
 }
 
@@ -188,18 +205,24 @@ impl Backups {
         response.warnings = chosen.warnings;
         let mut errors = chosen.errors;
         errors.extend(self.restore_jwts(&chosen.resolvers).await.err());
-        let backups = self.clone();
-        let mut restores = Ahead::new(&self.tasks, chosen.streams, move |found: Found| {
-            let (backups, name) = (backups.clone(), copy_name.clone());
-            async move {
-                let restored =
-                    Box::pin(backups.restore_stream(&found, name.as_deref(), is_named)).await;
-                restored
-                    .map_err(|error| Error::Stream(format!("{}: {error}", found.header.label())))
+        let mut streams = chosen.streams;
+        if !is_named {
+            streams.retain(|found| self.is_missing(found, &mut response.warnings));
+        }
+        for stage in in_stages(streams) {
+            let (backups, copy_name) = (self.clone(), copy_name.clone());
+            let mut restores = Ahead::new(&self.tasks, stage, move |found: Found| {
+                let (backups, name) = (backups.clone(), copy_name.clone());
+                async move {
+                    let restored = Box::pin(backups.restore_stream(&found, name.as_deref())).await;
+                    restored.map_err(|error| {
+                        Error::Stream(format!("{}: {error}", found.header.label()))
+                    })
+                }
+            });
+            while let Some(outcome) = restores.next().await {
+                outcome.map_or_else(|error| errors.push(error), |it| response.restored.push(it));
             }
-        });
-        while let Some(outcome) = restores.next().await {
-            outcome.map_or_else(|error| errors.push(error), |it| response.restored.extend(it));
         }
         let errors = Vec::from_iter(errors.iter().map(Error::to_string));
         if errors.is_empty() { Ok(()) } else { Err(Error::Stream(errors.join("; "))) }
@@ -231,27 +254,36 @@ impl Backups {
             .ok_or_else(|| refused("the account has no JetStream on this server"))
     }
 
-    /// `None` for a stream that exists, unless it `is_named`.
+    /// Whether no stream has the name of a run's. It adds a warning if one does that has nothing of that stream.
+    fn is_missing(&self, found: &Found, warnings: &mut Vec<String>) -> bool {
+        let Header { account, stream, .. } = &found.header;
+        let Some((created, config)) =
+            self.accounts.get(account).and_then(|it| existing(&it, stream))
+        else {
+            return true;
+        };
+        let is_same = found.is_of(&self.repository.series_of(account, stream, created.unix_ns()));
+        if !is_same && !metadata::has_predecessors(&config.metadata) {
+            warnings.push(found.was_created_again());
+        }
+        false
+    }
+
     async fn restore_stream(
         &self,
         found: &Found,
         copy_name: Option<&str>,
-        is_named: bool,
-    ) -> Result<Option<Restored>, Error> {
+    ) -> Result<Restored, Error> {
         let (account, header) = (self.account(&found.header.account).await?, &found.header);
         let name = copy_name.unwrap_or(&header.stream);
         if !layout::is_asset_name(name) || !subject::is_valid_publish_subject(name.as_bytes()) {
             return Err(refused(format!("{name:?} cannot be the name of a stream")));
         }
-        let exists = match account.node() {
-            Some(node) => node.stream(&header.account, name).is_some(),
-            None => account.stream(name).is_ok(),
-        };
-        if exists {
+        if existing(&account, name).is_some() {
             let text = format!(
                 "the stream {name} exists; delete it, or restore a copy \"as\" another name"
             );
-            return if is_named { Err(refused(text)) } else { Ok(None) };
+            return Err(refused(text));
         }
         let mut export = Export::begin(&self.repository, found, copy_name).await?;
         let client = Client::new(self, &account.account);
@@ -265,7 +297,7 @@ impl Backups {
         let ended = client.ask(&to, b"", if sent.is_ok() { LAST_PATIENCE } else { PATIENCE }).await;
         let messages = sent.and(ended)?.state.messages;
         let (account, stream) = (header.account.clone(), name.to_owned());
-        Ok(Some(Restored { account, stream, time: header.time, messages }))
+        Ok(Restored { account, stream, time: header.time, messages })
     }
 }
 

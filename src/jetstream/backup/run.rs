@@ -164,13 +164,11 @@ impl Run<'_> {
             self.send(series, &increment).await?;
             if increment.left == 0 {
                 self.describe(&increment.state, &mut documents);
-                documents.insert(document::IDS.to_owned(), increment.ids().to_owned().into());
-                let StreamState { messages, bytes, .. } = increment.state;
-                let (account, stream) = (self.id.account.clone(), self.id.stream.clone());
-                let (time, site) = (captured.0, self.backups.site());
-                let header =
-                    Header { time, site, account, stream, messages, bytes, ..Header::default() };
-                series.commit(header, documents.clone()).await?;
+                documents.insert(
+                    document::REMEMBERED.to_owned(),
+                    json::compact(increment.remembered()).into(),
+                );
+                series.commit(self.header(captured.0, &increment.state), documents.clone()).await?;
             } else if is_bounded {
                 // Parts would never catch up with publishers that are faster than the target.
                 is_bounded = increment.left < std::mem::replace(&mut left, increment.left);
@@ -183,6 +181,25 @@ impl Run<'_> {
         }
         self.captured = Some(captured);
         Ok(())
+    }
+
+    fn header(&self, time: Time, state: &StreamState) -> Header {
+        let config = self.stream.config();
+        let origins =
+            config.mirror.iter().chain(&config.sources).filter(|it| it.external.is_none());
+        Header {
+            time,
+            site: self.backups.site(),
+            account: self.id.account.clone(),
+            stream: self.id.stream.clone(),
+            is_restored: metadata::has_predecessors(&config.metadata),
+            origins: origins.map(|origin| origin.name.clone()).collect(),
+            is_mirror: config.mirror.is_some(),
+            last_seq: state.last_seq,
+            messages: state.messages,
+            bytes: state.bytes,
+            ..Header::default()
+        }
     }
 
     /// Fails unless the captured state is the stream's. That of a former leader would undo a later run.

@@ -24,11 +24,14 @@ pub struct StreamId {
     pub created_ns: i64,
 }
 
+/// The first and the last sequence of each range.
+type Ranges = Vec<(u64, u64)>;
+
 /// The erased sequences, by stream.
 #[derive(Debug)]
 pub struct Erasures {
     /// With whether the file differs.
-    pending: Mutex<(SortedMap<StreamId, Vec<(u64, u64)>>, bool)>,
+    pending: Mutex<(SortedMap<StreamId, Ranges>, bool)>,
     /// Whether the file of the last process was read. It is held while the file is written.
     is_loaded: Mutex<bool>,
 }

@@ -6,7 +6,7 @@ use crate::base::Mono;
 use crate::jetstream::common::erasures::StreamId;
 use crate::jetstream::context::BackupFailure;
 use crate::model::{StreamState, Time};
-use crate::store::file::snapshot::{SnapshotError, Visitor};
+use crate::store::file::snapshot::{Remembered, SnapshotError, Visitor};
 use crate::store::file::state::Gaps;
 use crate::store::memory;
 use crate::store::stream::{StoreError, StoredMessage};
@@ -47,11 +47,11 @@ pub struct Increment {
 }
 
 impl Increment {
-    /// The ids of removed messages, as an archive has them.
-    pub fn ids(&self) -> &str {
+    /// What the stream knew of removed messages.
+    pub fn remembered(&self) -> &Remembered {
         match &self.messages {
-            Messages::File(messages) => messages.ids(),
-            Messages::Memory(messages) => messages.ids(),
+            Messages::File(messages) => messages.remembered(),
+            Messages::Memory(messages) => messages.remembered(),
         }
     }
 

@@ -202,6 +202,9 @@ impl Store {
         if state.last_seq >= next {
             to.skip_many(next, state.last_seq + 1 - next, now_ns)?;
         }
+        let sources = from.sources_state();
+        to.track_sources(&Vec::from_iter(sources.0.keys().cloned()));
+        to.apply_sources_state(&sources);
         to.adopt_ids(from.ids().after(0).collect())
     }
 

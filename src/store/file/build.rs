@@ -341,6 +341,15 @@ impl<'a> Builder<'a> {
         self.write(layout::IDS.as_ref(), &super::id_file::record(&ids))
     }
 
+    /// Sets how far the stream has read its sources, which may be beyond its last messages.
+    pub(super) fn set_sources(&mut self, read: &Sources) {
+        for name in self.info.config.sources.iter().map(|it| it.index_name().into_bytes()) {
+            if let Some(state) = read.0.get(&name).filter(|state| state.seq > 0) {
+                self.sources.0.insert(name, state.clone());
+            }
+        }
+    }
+
     /// Writes the configuration.
     pub(super) fn write_meta(&mut self) -> Result<(), BuildError> {
         let meta = sealed(self.key.as_ref(), self.info.encode(), self.place.entropy);

@@ -23,6 +23,7 @@ use crate::model::{ConsumerConfig, ConsumerState, StreamState};
 use crate::store::archive::{ArchiveError, Entry, Message, Writer};
 use crate::store::ids::Ids;
 use crate::store::s2_stream::{Chunks, Packer};
+use crate::store::stream::StreamStore;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -41,14 +42,33 @@ const IDS_MAX: usize = 250_000;
 struct State<'a> {
     #[serde(flatten)]
     state: StreamState,
-    /// See [`removed_ids`]. Upstream's server ignores them.
-    #[serde(skip_serializing_if = "str::is_empty")]
-    ids: &'a str,
+    #[serde(flatten)]
+    remembered: &'a Remembered,
+}
+
+/// What a stream knows of messages that it may have removed, each in base64. Upstream's server ignores it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Remembered {
+    /// See [`removed_ids`].
+    #[serde(skip_serializing_if = "String::is_empty")]
+    ids: String,
+    /// How far it has read its sources, as in `sources.db`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    sources: String,
+}
+
+impl Remembered {
+    pub(in crate::store) fn of(store: &dyn StreamStore, state: &StreamState) -> Self {
+        let sources = Some(store.sources_state()).filter(|sources| !sources.0.is_empty());
+        let sources = sources.map(|sources| BASE64.encode(&sources.encode(0))).unwrap_or_default();
+        Self { ids: removed_ids(store.ids(), state), sources }
+    }
 }
 
 /// The latest ids of the duplicate window in base64, if one may belong to a removed message. A restore
 /// reads those of later messages from their headers.
-pub(in crate::store) fn removed_ids(ids: &Ids, state: &StreamState) -> String {
+fn removed_ids(ids: &Ids, state: &StreamState) -> String {
     let last =
         if state.num_deleted > 0 { state.last_seq } else { state.first_seq.saturating_sub(1) };
     let count = ids.len() - ids.after(last).count();
@@ -152,23 +172,29 @@ pub fn snapshot(
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), SnapshotError> {
     let Source { fs, messages_dir, stream, keys, blocks } = source;
-    archive((state, ""), consumers, now_ns, Chunks::new(chunk_len, sink), |archive| {
-        let mut reader = BlockReader::new(fs, messages_dir, stream, keys);
-        for block in blocks.iter().filter(|block| block.messages > 0) {
-            let path = layout::block(messages_dir, block.index);
-            let hash = KeyedHash::for_block(stream, block.index);
-            let read = reader.read(block.index)?;
-            visit_block(&read, &hash, (block, state.last_seq), path, &mut |it| {
-                archive.message(it)
-            })?;
-        }
-        Ok(())
-    })
+    archive(
+        (state, &Remembered::default()),
+        consumers,
+        now_ns,
+        Chunks::new(chunk_len, sink),
+        |archive| {
+            let mut reader = BlockReader::new(fs, messages_dir, stream, keys);
+            for block in blocks.iter().filter(|block| block.messages > 0) {
+                let path = layout::block(messages_dir, block.index);
+                let hash = KeyedHash::for_block(stream, block.index);
+                let read = reader.read(block.index)?;
+                visit_block(&read, &hash, (block, state.last_seq), path, &mut |it| {
+                    archive.message(it)
+                })?;
+            }
+            Ok(())
+        },
+    )
 }
 
 /// Like [`snapshot`], but `fill` supplies the messages, in sequence order.
 pub(in crate::store) fn archive(
-    stream: (&StreamState, &str),
+    stream: (&StreamState, &Remembered),
     consumers: &[Consumer],
     now_ns: i64,
     chunks: Chunks<'_>,
@@ -182,13 +208,13 @@ pub(in crate::store) fn archive(
     Ok(())
 }
 
-/// Writes what an archive has before its messages: the state with the ids of removed messages, and the consumers.
+/// Writes what an archive has before its messages: the state with what the stream remembers, and the consumers.
 ///
 /// # Errors
 /// If writing fails.
 pub fn write_head<W: io::Write>(
     archive: &mut Writer<W>,
-    (state, ids): (&StreamState, &str),
+    (state, remembered): (&StreamState, &Remembered),
     consumers: &[Consumer],
     now_ns: i64,
 ) -> Result<(), ArchiveError> {
@@ -199,7 +225,7 @@ pub fn write_head<W: io::Write>(
     };
     let consumer_count = consumers.len() as u64;
     let counted = StreamState { consumer_count, ..state.clone() };
-    put(STATE, &json::compact(&State { state: counted, ids }))?;
+    put(STATE, &json::compact(&State { state: counted, remembered }))?;
     for consumer in consumers {
         let name = format!("{CONSUMERS}{}", consumer.config.name);
         put(&name, &json::compact(&bounded(consumer, state.last_seq)))?;

@@ -4,7 +4,7 @@
 use super::MemoryStore;
 use crate::model::StreamState;
 use crate::store::archive::Message;
-use crate::store::file::snapshot::{self, Consumer, SnapshotError, Visitor};
+use crate::store::file::snapshot::{self, Consumer, Remembered, SnapshotError, Visitor};
 use crate::store::file::state::Gaps;
 use crate::store::s2_stream::Chunks;
 use crate::store::stream::{StoreError, StoredMessage, StreamStore};
@@ -16,7 +16,7 @@ const PIECE_MESSAGES: usize = 1024;
 /// Copies of a stream's messages.
 pub struct Frozen {
     state: StreamState,
-    ids: String,
+    remembered: Remembered,
     messages: Vec<StoredMessage>,
 }
 
@@ -59,7 +59,7 @@ impl Frozen {
         }
         let state = damaged
             .map_or_else(|| Ok(store.fast_state()), |seq| Err(StoreError::BadMessage(seq)))?;
-        Ok(Self { ids: snapshot::removed_ids(store.ids(), &state), state, messages })
+        Ok(Self { remembered: Remembered::of(store, &state), state, messages })
     }
 
     /// The stream's state when it was captured.
@@ -77,14 +77,14 @@ impl Frozen {
         now_ns: i64,
         chunks: Chunks<'_>,
     ) -> Result<(), SnapshotError> {
-        snapshot::archive((&self.state, &self.ids), consumers, now_ns, chunks, |archive| {
+        snapshot::archive((&self.state, &self.remembered), consumers, now_ns, chunks, |archive| {
             (0..self.pieces()).try_for_each(|at| self.visit(at, &mut |it| archive.message(it)))
         })
     }
 
-    /// The ids of removed messages, as an archive has them.
-    pub fn ids(&self) -> &str {
-        &self.ids
+    /// What the stream knew of removed messages.
+    pub fn remembered(&self) -> &Remembered {
+        &self.remembered
     }
 
     /// The number of captured messages.

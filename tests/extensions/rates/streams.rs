@@ -81,7 +81,7 @@ fn a_refused_message_leaves_no_trace_but_its_count() {
         assert_eq!(metric(leader, "nats_stream_rate_refused_messages_total"), Some(1.0));
         assert_eq!(metric(leader, "nats_stream_rate_dropped_messages_total"), Some(2.0));
 
-        config["metadata"] = json!({"ext.rate.msgs": "off", "ext.rate.burst": "off"});
+        config["metadata"] = json!({"ext.rate.bytes": "off", "ext.rate.burst": "off"});
         assert!(client.api_ok("STREAM.UPDATE.S", &config)["ext"].is_null());
         assert_eq!(publish(client, "Nats-Msg-Id: 2", "x"), json!({"stream": "S", "seq": 2}));
     });

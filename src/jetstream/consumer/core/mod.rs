@@ -730,7 +730,7 @@ impl Core {
             return false;
         }
         let waits = match self.config.ack_policy {
-            AckPolicy::Explicit if seq < self.next && self.first.is_empty() => {
+            AckPolicy::Explicit | AckPolicy::All if seq < self.next && self.first.is_empty() => {
                 self.pending.get(seq).is_some()
             }
             _ => seq > self.floor.stream_seq,

@@ -4,7 +4,7 @@ use super::siblings::{check_count, is_counted};
 use super::{Setting, check, check_new, check_partition, check_update, fill_threshold};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
-use crate::jetstream::plan::extensions::{self, ConsumerExtensions, Extensions};
+use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions};
 use crate::model::{ConsumerAction, ConsumerConfig, RetentionPolicy};
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub fn plan(
             config.opt_start_time = old.opt_start_time;
         }
     }
-    extensions::inherit(&mut config.metadata, old.map(|old| &old.metadata));
+    ConsumerExtensions::inherit(&mut config.metadata, old.map(|old| &**old));
     metadata::set_consumer_level(&mut config);
     let mut config = check(config, setting)?;
     ConsumerExtensions::check(&config, old.map(|old| &**old))?;

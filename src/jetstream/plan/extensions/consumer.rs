@@ -91,6 +91,7 @@ impl ConsumerExtensions {
 impl Extensions for ConsumerExtensions {
     type Config = ConsumerConfig;
     const NAMES: &[&str] = &[DEAD_LETTER, PER_SUBJECT];
+    const KEYS: &[&str] = Self::NAMES;
 
     fn metadata(config: &ConsumerConfig) -> &Metadata {
         &config.metadata

@@ -34,32 +34,15 @@ pub fn supported() -> impl Iterator<Item = &'static str> {
     StreamExtensions::NAMES.iter().chain(ConsumerExtensions::NAMES).copied()
 }
 
-/// Completes the metadata of a request with the keys of `old` that it does not name, and applies its `off`. So an
-/// application that declares its stream or consumer again does not undo what an operator has set.
-pub fn inherit(new: &mut Metadata, old: Option<&Metadata>) {
-    let is_ours = |key: &str| key.starts_with(PREFIX);
-    let removes = |key: &str, value: &str| match key[PREFIX.len()..] == *stream::BACKUP {
-        true => value == stream::ON,
-        false => value == OFF,
-    };
-    let removed = new.iter().filter(|(key, value)| is_ours(key) && removes(key, value));
-    let removed: Vec<_> = removed.map(|(key, _)| key.clone()).collect();
-    for (key, value) in old.into_iter().flat_map(Metadata::iter) {
-        if is_ours(key) && !new.contains_key(key) {
-            new.insert(key.clone(), value.clone());
-        }
-    }
-    for key in removed {
-        new.remove(&key);
-    }
-}
-
 /// The extensions that a configuration turns on.
 pub trait Extensions: Default {
     /// The configuration of a stream or consumer.
     type Config;
     /// The names of all that exist.
     const NAMES: &[&str];
+
+    /// The keys of all, without their prefix.
+    const KEYS: &[&str];
 
     /// The configuration's metadata.
     fn metadata(config: &Self::Config) -> &Metadata;
@@ -72,6 +55,29 @@ pub trait Extensions: Default {
 
     /// The names of those that are on.
     fn names(&self) -> Vec<&'static str>;
+
+    /// Completes the metadata of a request with the keys of `old` that it does not name, and applies its `off`. So
+    /// an application that declares its stream or consumer again does not undo what an operator has set.
+    fn inherit(new: &mut Metadata, old: Option<&Self::Config>) {
+        let old = old.map(Self::metadata);
+        let removes = |(key, value): &(&String, &String)| match key.strip_prefix(PREFIX) {
+            Some(own) if Self::KEYS.contains(&own) => {
+                *value == if own == stream::BACKUP { stream::ON } else { OFF }
+            }
+            // A misspelled key stays, so that it is refused.
+            Some(_) => *value == OFF && old.is_some_and(|old| old.contains_key(*key)),
+            None => false,
+        };
+        let removed: Vec<_> = new.iter().filter(removes).map(|(key, _)| key.clone()).collect();
+        for (key, value) in old.into_iter().flat_map(Metadata::iter) {
+            if key.starts_with(PREFIX) && !new.contains_key(key) {
+                new.insert(key.clone(), value.clone());
+            }
+        }
+        for key in removed {
+            new.remove(&key);
+        }
+    }
 
     /// What the usable keys turn on.
     fn of(config: &Self::Config) -> Self {

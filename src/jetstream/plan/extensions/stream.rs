@@ -39,6 +39,7 @@ impl StreamExtensions {
 impl Extensions for StreamExtensions {
     type Config = StreamConfig;
     const NAMES: &[&str] = &[RATE, READS];
+    const KEYS: &[&str] = &[RATE_KEYS[0], RATE_KEYS[1], RATE_KEYS[2], READS, BACKUP];
 
     fn metadata(config: &StreamConfig) -> &Metadata {
         &config.metadata
@@ -58,8 +59,7 @@ impl Extensions for StreamExtensions {
             return [OFF, ON].contains(&value).then_some(()).ok_or_else(refusal);
         }
         if !RATE_KEYS.contains(&key) {
-            let known = [&RATE_KEYS[..], &[READS, BACKUP]].concat();
-            return Err(errors::stream_invalid_config(unknown("stream", &known)));
+            return Err(errors::stream_invalid_config(unknown("stream", Self::KEYS)));
         }
         // The keys of a rate depend on each other.
         let keys = RATE_KEYS.map(|key| format!("{PREFIX}{key}"));

@@ -5,7 +5,7 @@ use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
-use crate::jetstream::plan::extensions::{self, Extensions, StreamExtensions};
+use crate::jetstream::plan::extensions::{Extensions, StreamExtensions};
 use crate::model::StreamConfig;
 
 /// The effect of a request to create a stream.
@@ -22,10 +22,7 @@ pub enum Creation {
 /// # Errors
 /// As [`check_new`], and if an extension cannot be used.
 pub fn check_create(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Creation, ApiError> {
-    extensions::inherit(
-        &mut config.metadata,
-        setting.stream(&config.name).map(|old| &old.metadata),
-    );
+    StreamExtensions::inherit(&mut config.metadata, setting.stream(&config.name));
     let creation = check_new(config, setting)?;
     if let Creation::New(config) = &creation {
         StreamExtensions::check(config, None)?;

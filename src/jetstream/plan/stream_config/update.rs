@@ -4,7 +4,7 @@ use super::limits::{check_capacity, check_first_seq};
 use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::plan::extensions::{self, Extensions, StreamExtensions};
+use crate::jetstream::plan::extensions::{Extensions, StreamExtensions};
 use crate::model::{ConsumerConfig, DiscardPolicy, RetentionPolicy, StreamConfig};
 
 /// Validates an update and returns the new configuration.
@@ -16,7 +16,7 @@ pub fn check_update(
     mut new: StreamConfig,
     setting: &Setting<'_>,
 ) -> Result<StreamConfig, ApiError> {
-    extensions::inherit(&mut new.metadata, Some(&old.metadata));
+    StreamExtensions::inherit(&mut new.metadata, Some(old));
     let mut new = check(new, setting)?;
     if new.name != old.name {
         return Err(invalid("stream configuration name must match original"));

@@ -31,6 +31,7 @@ use crate::store::consumer::codec::{self, DecodeError};
 use crate::store::ids::KnownId;
 use crate::store::message;
 use crate::store::s2_stream::Unpacker;
+use crate::store::sources::Sources;
 use crate::store::stream::StoreError;
 use crate::store::tar::{self, TarError};
 use admission::{FILE_COST, Meter};
@@ -52,7 +53,9 @@ struct ArchivedState {
     first_seq: u64,
     last_seq: u64,
     consumer_count: u64,
+    /// Those of [`super::snapshot::Remembered`].
     ids: String,
+    sources: String,
 }
 
 /// A [`super::snapshot::Consumer`] whose configuration is not parsed yet.
@@ -246,6 +249,8 @@ fn entries<R: BufRead>(
     if !ids.is_empty() {
         builder.add_ids(ids)?;
     }
+    let sources = BASE64.decode(state.sources.as_bytes()).unwrap_or_default();
+    Sources::decode(&sources).into_iter().for_each(|(sources, _)| builder.set_sources(&sources));
     builder.finish()?;
     Ok(Restored { created: None, consumers: consumers.into_values().collect() })
 }

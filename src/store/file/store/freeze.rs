@@ -9,7 +9,7 @@ use super::super::files::{Block, BlockError};
 use super::super::hash::KeyedHash;
 use super::super::layout;
 use super::super::lengths::LengthSums;
-use super::super::snapshot::{Consumer, SnapshotError, Visitor, archive, removed_ids, visit_block};
+use super::super::snapshot::{Consumer, Remembered, SnapshotError, Visitor, archive, visit_block};
 use super::super::state::{BlockState, Gaps};
 use super::FileStore;
 use super::disk::{BlockFile, Disk};
@@ -24,7 +24,7 @@ use std::path::PathBuf;
 pub struct Frozen {
     disk: Disk,
     state: StreamState,
-    ids: String,
+    remembered: Remembered,
     blocks: Vec<(BlockState, LengthSums, BlockFile)>,
     /// The folder of the links.
     links: PathBuf,
@@ -61,8 +61,8 @@ impl FileStore {
         // Without the folder linking fails, too.
         let _ = disk.env.fs().create_dir_all(&links);
         let state = self.short_state();
-        let ids = removed_ids(&self.ids, &state);
-        let mut frozen = Frozen { disk, state, ids, blocks: Vec::new(), links };
+        let remembered = Remembered::of(self, &state);
+        let mut frozen = Frozen { disk, state, remembered, blocks: Vec::new(), links };
         for block in self.blocks.iter().filter(|block| block.messages > 0) {
             let own = wanted.between(block.first.0, block.last.0);
             if own.is_empty() || frozen.blocks.len() >= blocks_max {
@@ -111,14 +111,14 @@ impl Frozen {
         now_ns: i64,
         chunks: Chunks<'_>,
     ) -> Result<(), SnapshotError> {
-        archive((&self.state, &self.ids), consumers, now_ns, chunks, |archive| {
+        archive((&self.state, &self.remembered), consumers, now_ns, chunks, |archive| {
             (0..self.pieces()).try_for_each(|at| self.visit(at, &mut |it| archive.message(it)))
         })
     }
 
-    /// The ids of removed messages, as an archive has them.
-    pub fn ids(&self) -> &str {
-        &self.ids
+    /// What the stream knew of removed messages.
+    pub fn remembered(&self) -> &Remembered {
+        &self.remembered
     }
 
     /// The number of captured messages.
