@@ -351,7 +351,7 @@ impl Run {
             Step::ApplySources(seq) => {
                 let state = SourceState { seq: *seq, ident: b"I".to_vec() };
                 let sources = Sources([(SOURCE.to_vec(), state)].into());
-                store.apply_sources_state(&sources);
+                store.apply_sources_state(&sources).unwrap();
                 self.list.apply_sources(&sources);
             }
             Step::Flush => store.flush().unwrap(),

@@ -527,8 +527,8 @@ pub trait StreamStore: Send {
     fn track_sources(&mut self, names: &[Vec<u8>]);
     /// How far the sources were read. Leaves out sources that were not read yet.
     fn sources_state(&self) -> Sources;
-    /// Replaces the state of the sources, if any are followed.
-    fn apply_sources_state(&mut self, sources: &Sources);
+    /// Durably replaces the state of the sources, if any are followed.
+    fn apply_sources_state(&mut self, sources: &Sources) -> Result<(), StoreError>;
     /// Sets the state of one source, if it is followed.
     fn advance_source(&mut self, name: &[u8], state: SourceState);
     /// The message ids within the duplicate window, those of removed messages too.

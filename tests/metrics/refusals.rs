@@ -69,7 +69,8 @@ fn each_cause_is_counted_and_all_but_conditions_raise_an_alert() {
         let error = { errors }.find(Value::is_object).expect(&name);
         // One that nobody waits for counts, too.
         client.publish(&name, "", &headers, vec![0; len]);
-        let told = client.api_ok(&format!("STREAM.INFO.{name}"), &Value::Null)["refused"][0].clone();
+        let told =
+            client.api_ok(&format!("STREAM.INFO.{name}"), &Value::Null)["refused"][0].clone();
         let labels = format!(r#"stream="{name}",cause="{cause}""#);
         let counted = Scrape::of(&server, "").one("nats_stream_refused_messages_total", &labels);
         assert!(counted == 2.0 || cause == "overload", "{counted} for {labels}");

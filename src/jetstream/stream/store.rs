@@ -204,7 +204,7 @@ impl Store {
         }
         let sources = from.sources_state();
         to.track_sources(&Vec::from_iter(sources.0.keys().cloned()));
-        to.apply_sources_state(&sources);
+        to.apply_sources_state(&sources)?;
         to.adopt_ids(from.ids().after(0).collect())
     }
 

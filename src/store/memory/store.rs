@@ -440,13 +440,14 @@ impl StreamStore for MemoryStore {
         sources
     }
 
-    fn apply_sources_state(&mut self, sources: &Sources) {
+    fn apply_sources_state(&mut self, sources: &Sources) -> Result<(), StoreError> {
         if self.sources.0.is_empty() || sources.0.is_empty() {
-            return;
+            return Ok(());
         }
         // Take over all sources of the leader, even those that this stream does not follow yet.
         self.sources.0.values_mut().for_each(|source| *source = SourceState::default());
         self.sources.0.extend(sources.0.clone());
+        Ok(())
     }
 
     fn advance_source(&mut self, name: &[u8], state: SourceState) {

@@ -77,6 +77,19 @@ impl Stream {
         });
     }
 
+    /// Takes a snapshot's positions in the sources, unless the store is ahead of it and so has newer ones.
+    pub(in crate::jetstream::stream) fn follow_sources(
+        self: &Arc<Self>,
+        state: &EncodedStreamState,
+    ) {
+        if !state.sources.0.is_empty() {
+            self.write(|turn| match turn.store.last_seq() == state.last_seq {
+                true => turn.store.apply_sources_state(&state.sources),
+                false => Ok(()),
+            });
+        }
+    }
+
     /// Removes the messages after `seq`, for the log or the leader to supply again. Returns whether
     /// it succeeded.
     pub(in crate::jetstream::stream) fn rewind(self: &Arc<Self>, seq: u64) -> bool {

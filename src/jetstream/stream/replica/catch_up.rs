@@ -155,11 +155,7 @@ impl Replica {
         } else if !self.catch_up(stream, group, (had, state.last_seq), index).await {
             return false;
         }
-        let mut locked = stream.lock();
-        // A store that is ahead of the snapshot already has newer source positions.
-        if locked.store.get().last_seq() == state.last_seq {
-            locked.store.get_mut().apply_sources_state(&state.sources);
-        }
+        stream.follow_sources(state);
         true
     }
 

@@ -348,6 +348,22 @@ fn sources_of_older_servers_are_found_again() {
 }
 
 #[test]
+fn a_position_that_came_without_messages_survives_a_crash() {
+    use crate::store::sources::{SourceState, Sources};
+    let source = StreamSource { name: "A".into(), ..StreamSource::default() };
+    let name = source.index_name().into_bytes();
+    let config =
+        StreamConfig { name: "S".into(), sources: vec![source], ..StreamConfig::default() };
+    let mut files = Files::new(&config, None);
+    files.store.track_sources(std::slice::from_ref(&name));
+    files.store.skip_many(1, 9, NOW_NS).unwrap();
+    let read = Sources([(name, SourceState { seq: 9, ident: Vec::new() })].into());
+    files.store.apply_sources_state(&read).unwrap();
+    let opened = FileStore::open(&files.env, Path::new("/streams/S"), Options::default(), NOW_NS);
+    assert_eq!(opened.unwrap().store.sources_state(), read);
+}
+
+#[test]
 fn what_is_pending_of_the_only_subject_is_not_looked_for() {
     let mut files = files();
     files.put(500);
