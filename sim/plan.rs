@@ -212,7 +212,7 @@ impl Plan {
             has_rates: matches!(seed % 12, 3 | 11),
             changes_filters: seed % 12 == 10,
             keeps_backups: (seed % 12 == 4)
-                .then(|| Duration::from_secs([20, 3600][(seed / 12 % 2) as usize])),
+                .then(|| Duration::from_secs([45, 3600][(seed / 12 % 2) as usize])),
             operations: Vec::new(),
             has_mailboxes: false,
             sync_interval: pick(rng, &[None, Some(1 + seed / 24 % 2), Some(120)])

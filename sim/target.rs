@@ -79,7 +79,8 @@ async fn answer_with_faults(sim: &Sim, request: &Request) -> Option<Vec<u8>> {
         Some(0) => return Some(refusal(503, "SlowDown")),
         Some(1) => return Some(refusal(403, "AccessDenied")),
         Some(2) => return None,
-        Some(3) => sim.sleep(sim.up_to(40 * SECOND)).await,
+        // Longer than a server waits. A write that came later than `keep` could begin a removed series again.
+        Some(3) => sim.sleep(sim.up_to(25 * SECOND)).await,
         Some(4..=9) => sim.sleep(sim.up_to(2 * SECOND)).await,
         _ => {}
     }

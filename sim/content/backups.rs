@@ -104,19 +104,22 @@ impl Author {
         Ok(Some(Restorable { state: Seen { last_seq: state.last_seq, held }, consumers }))
     }
 
-    /// The first state from `from` on that a backup equals or follows.
+    /// The first state from `from` on that a backup equals or follows. Erased messages do not count, since an
+    /// erasure takes them out of all earlier backups, too.
     fn place(&self, backup: &Seen, from: usize) -> Option<usize> {
-        let History { states, expires, .. } = &self.history;
+        let History { states, expires, erased, .. } = &self.history;
         // Otherwise messages go one by one between two steps.
         let is_exact = self.model.rules.retention == Retention::Limits && !expires;
+        let held = &backup.held - erased;
         (from..states.len()).find(|at| {
             let (before, after) = (&states[*at], states.get(at + 1).unwrap_or(&states[*at]));
             let is_new = |seq: &u64| (before.last_seq + 1..=backup.last_seq).contains(seq);
-            backup == before
-                || !is_exact
-                    && [before.last_seq, after.last_seq].contains(&backup.last_seq)
-                    && after.held.range(..=backup.last_seq).all(|seq| backup.held.contains(seq))
-                    && backup.held.iter().all(|seq| before.held.contains(seq) || is_new(seq))
+            if is_exact {
+                return before.last_seq == backup.last_seq && held == &before.held - erased;
+            }
+            [before.last_seq, after.last_seq].contains(&backup.last_seq)
+                && (&after.held - erased).range(..=backup.last_seq).all(|seq| held.contains(seq))
+                && held.iter().all(|seq| before.held.contains(seq) || is_new(seq))
         })
     }
 
@@ -155,7 +158,7 @@ impl Author {
         let earlier_ns =
             self.sim.env.clock().wall_ns() - self.sim.up_to(self.sim.now()).as_nanos() as i64;
         for at_ns in [Some(earlier_ns), None] {
-            let Some(mut backup) = self.export(&repository, at_ns).await? else {
+            let Some(backup) = self.export(&repository, at_ns).await? else {
                 ensure!(
                     at_ns.is_some() || self.history.backed_up == 0,
                     "backup goes back",
@@ -163,8 +166,7 @@ impl Author {
                 );
                 continue;
             };
-            let place =
-                self.place(&backup.state, 0).or_else(|| self.place_with_erased(&mut backup.state));
+            let place = self.place(&backup.state, 0);
             ensure!(place.is_some(), "backup of no state", "{:?} at {at_ns:?}", backup.state);
             self.check_positions(&backup, false)?;
             if at_ns.is_none() {
@@ -175,16 +177,6 @@ impl Author {
             self.sim.world.count("content: backup");
         }
         Ok(())
-    }
-
-    /// An erasure takes its message out of all earlier states, too.
-    fn place_with_erased(&self, backup: &mut Seen) -> Option<usize> {
-        let History { states, erased, .. } = &self.history;
-        let found = backup.held.clone();
-        (0..states.len()).find(|at| {
-            backup.held = &found | &(&states[*at].held & erased);
-            self.place(backup, *at).is_some()
-        })
     }
 
     /// Once the stream rests, its backup equals it, all objects are sound, and the target gets no more requests.

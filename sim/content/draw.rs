@@ -248,7 +248,12 @@ impl Setting {
             _ if is_queue => (Start::All, "all"),
             0 => (Start::New, "new"),
             1 => (Start::At(first), "by_start_sequence"),
-            2 if knows_last => (Start::Last, "last"),
+            // Without a filter, it begins at the last sequence even if that message is gone.
+            2 if knows_last
+                && (!subjects.is_empty() || model.messages.contains_key(&model.last_seq)) =>
+            {
+                (Start::Last, "last")
+            }
             3 | 4 if knows_last && self.is_log(model) && !subjects.is_empty() => {
                 (Start::LastPerSubject, "last_per_subject")
             }
