@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// How often an erasure begins again because another server has replaced a segment first.
 const ERASE_TRIES: usize = 5;
+/// For how long after a stream's deletion its last run may still be written.
+const LATE_RUN_NS: i64 = 120_000_000_000;
 
 /// What is left after old runs are removed.
 #[derive(Default)]
@@ -97,8 +99,9 @@ impl Repository {
     pub async fn retire(&self, series: &SeriesName, keep: Duration) -> Result<Option<i64>, Error> {
         let (listing, now_ns) = (self.list(series).await?, self.now_ns());
         let keep_ns = keep.as_nanos().try_into().unwrap_or(i64::MAX);
-        let end_ns = listing.ended_ns().unwrap_or(now_ns).saturating_add(keep_ns);
-        if listing.runs.is_empty() || end_ns <= now_ns {
+        let ended_ns = listing.ended_ns().unwrap_or(now_ns);
+        let end_ns = ended_ns.saturating_add(keep_ns);
+        if end_ns <= now_ns {
             self.delete(series, &listing, u64::MAX, |_| false).await?;
             self.target.delete_folder(&series.to_string()).await;
             return Ok(None);
@@ -112,7 +115,11 @@ impl Repository {
             false => None,
         };
         let earliest_ns = now_ns.saturating_add(keep_ns / 100);
-        Ok(Some(next_ns.map_or(end_ns, |next_ns| next_ns.max(earliest_ns).min(end_ns))))
+        let next_ns = next_ns.map_or(end_ns, |next_ns| next_ns.max(earliest_ns).min(end_ns));
+        // A run that was under way may still arrive, and then needs another mark.
+        let again_ns =
+            Some(ended_ns.saturating_add(LATE_RUN_NS)).filter(|again_ns| now_ns < *again_ns);
+        Ok(Some(again_ns.map_or(next_ns, |again_ns| again_ns.min(next_ns))))
     }
 
     /// Replaces each segment that has one of the messages `seqs` by a version without it.

@@ -277,16 +277,16 @@ fn sources_for_replicas() {
     }
     let mut other = sourcing(&["ORIGIN1"], 4096);
     let first = sources(&[("ORIGIN1 > >", 5, "IDENT1")]);
-    other.store.apply_sources_state(&first);
+    other.store.apply_sources_state(&first).unwrap();
     assert_eq!(other.store.sources_state(), first);
     // The leader is right, also when it goes back; and it says nothing with nothing.
     let before = sources(&[("ORIGIN1 > >", 2, "OLD")]);
-    other.store.apply_sources_state(&before);
+    other.store.apply_sources_state(&before).unwrap();
     assert_eq!(other.store.sources_state(), before);
-    other.store.apply_sources_state(&Sources::default());
+    other.store.apply_sources_state(&Sources::default()).unwrap();
     assert_eq!(other.store.sources_state(), before);
     let unknown = sources(&[("OTHER > >", 9, "")]);
-    other.store.apply_sources_state(&unknown);
+    other.store.apply_sources_state(&unknown).unwrap();
     assert_eq!(other.store.sources_state(), unknown);
     // The configured one is still followed.
     put_from(&mut other, "ORIGIN1", 3, "");
@@ -297,7 +297,7 @@ fn sources_for_replicas() {
 fn an_added_source_keeps_its_adopted_position() {
     let mut files = sourcing(&["ORIGIN1"], 4096);
     let adopted = sources(&[("ORIGIN2 > >", 12, "IDENT2")]);
-    files.store.apply_sources_state(&adopted);
+    files.store.apply_sources_state(&adopted).unwrap();
     files.store.track_sources(&[b"ORIGIN1 > >".to_vec(), b"ORIGIN2 > >".to_vec()]);
     assert_eq!(files.store.sources_state(), adopted);
 }
