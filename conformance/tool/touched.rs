@@ -87,7 +87,7 @@ const AREAS: &[Area] = &[
         ],
     },
     Area {
-        sources: &["jetstream", "model"],
+        sources: &["backup", "jetstream", "model"],
         cases: &[
             "faults",
             "field",

@@ -528,7 +528,8 @@ fn fresh_core(
 ) -> Result<Core, String> {
     let ctx = &stream.ctx;
     let (now, wall_ns) = (ctx.hub.env.clock().now().0 as i64, ctx.now_ns());
-    let mut core = Core::new(config.clone(), names(account, stream, name), now);
+    let mut core = Core::new(config.clone(), names(account, &stream.name, name), now);
+    core.is_in_queue = stream.config().retention == RetentionPolicy::WorkQueue;
     core.limit_rate(stream.largest_message(), now);
     core.set_threshold(threshold(config, &mut ctx.hub.env.rng()));
     core.report_done(stream.config().retention != RetentionPolicy::Limits);
@@ -563,14 +564,12 @@ fn hold_filters(account: &JsAccount, config: &ConsumerConfig) -> Option<Box<Held
 }
 
 /// The prefixes of the consumer's ack and flow control subjects.
-fn names(account: &JsAccount, stream: &Stream, consumer: &str) -> Names {
-    let (is_in_queue, stream) =
-        (stream.config().retention == RetentionPolicy::WorkQueue, &stream.name);
+fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
     let names = match account.ctx.features.ack_fc_v2 || Policy::of(stream).is_namesake(consumer) {
         false => format!("{stream}.{consumer}."),
         true => format!("{}{stream}.{consumer}.", account.ack_tokens),
     };
-    Names::new(&names, is_in_queue)
+    Names::new(&names)
 }
 
 /// The inactivity threshold in nanoseconds; 0 means none. Jitter keeps consumers that were created

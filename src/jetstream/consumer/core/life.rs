@@ -50,6 +50,7 @@ impl Core {
             rest: StopReason::Idle,
             changed: false,
             reports_done: false,
+            is_in_queue: false,
             room: super::Room::Ample,
             done: Vec::new(),
             updates: None,

@@ -237,16 +237,14 @@ impl Filters {
 pub struct Names {
     /// The ack subject prefix.
     ack: Box<[u8]>,
-    /// Whether the stream is a work queue, in which no message has a second consumer.
-    is_in_queue: bool,
 }
 
 impl Names {
     const ACK: &str = "$JS.ACK.";
 
     /// The prefixes that end with these tokens, which name the consumer and end with a dot.
-    pub fn new(tokens: &str, is_in_queue: bool) -> Self {
-        Self { ack: [Self::ACK, tokens].concat().into_bytes().into(), is_in_queue }
+    pub fn new(tokens: &str) -> Self {
+        Self { ack: [Self::ACK, tokens].concat().into_bytes().into() }
     }
 
     /// Whether `name`, as in `stream.consumer`, is the consumer's.
@@ -300,6 +298,8 @@ pub struct Core {
     changed: bool,
     /// The stream's retention depends on which messages are finished.
     reports_done: bool,
+    /// Whether the stream is a work queue, in which no message has a second consumer.
+    pub(super) is_in_queue: bool,
     room: Room,
     done: Vec<u64>,
     /// Changes to replicate; `None` without replicas.
@@ -580,7 +580,7 @@ impl Core {
         only_reads
             || config.direct
             || config.sourcing
-            || self.names.is_in_queue
+            || self.is_in_queue
             || self.names.is_own(name)
     }
 

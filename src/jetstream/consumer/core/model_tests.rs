@@ -91,7 +91,7 @@ impl World {
             ..StreamConfig::default()
         };
         let store = MemoryStore::new(&Env::simulated(seed), &stream).unwrap();
-        let names = Names { ack: b"ACK."[..].into(), is_in_queue: false };
+        let names = Names { ack: b"ACK."[..].into() };
         Self {
             rng,
             removals: Removals::new(&store),

@@ -187,11 +187,19 @@ fn what_has_outlived_its_time_keeps_its_sequence() {
     // Messages 1, 5, ... 61 live for 1,000 seconds and are 500 seconds old.
     made(&fs, None, StoreCompression::None, &seqs(61), None);
     let archive = archived(&fs, None, &[]).unwrap();
-    let target = CrashFs::windows();
-    restored(&target, None, &archive, NOW + 400 * SECOND_NS).unwrap();
-    assert_eq!(open(&target, None, true).totals.messages, 61);
-    let target = CrashFs::windows();
-    restored(&target, None, &archive, NOW + 501 * SECOND_NS).unwrap();
+    let restored_after = |seconds: i64, allow_msg_ttl: bool| {
+        let (target, mut info) = (CrashFs::windows(), info(StoreCompression::S2));
+        info.config.allow_msg_ttl = allow_msg_ttl;
+        let mut rng = Rng::from_seed(2);
+        let mut entropy = |buf: &mut [u8]| rng.fill(buf);
+        let place = Place { fs: &target, dir: Path::new(DIR), keys: None, entropy: &mut entropy };
+        restore(place, &info, NO_LIMITS, NOW + seconds * SECOND_NS, &archive[..]).unwrap();
+        target
+    };
+    assert_eq!(open(&restored_after(400, true), None, true).totals.messages, 61);
+    // In a stream without times to live, the header is only text.
+    assert_eq!(open(&restored_after(501, false), None, true).totals.messages, 61);
+    let target = restored_after(501, true);
     let found = open(&target, None, true);
     assert_eq!((found.totals.messages, found.totals.last_seq), (45, 61));
     assert!(stored(&target, None, &found).iter().all(|(seq, ..)| seq % 4 != 1));
