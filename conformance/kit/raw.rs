@@ -243,6 +243,14 @@ impl Raw {
         })
     }
 
+    /// Whether as many bytes come before the connection ends; they stay to be read.
+    pub(crate) fn brings(&mut self, count: usize) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            while self.buffer.len() < count && matches!(self.fill().await, Ok(1..)) {}
+            self.buffer.len() >= count
+        })
+    }
+
     /// The server must close, and send nothing before that.
     #[track_caller]
     pub(crate) fn expect_closed(&mut self) -> BoxFuture<'_, ()> {

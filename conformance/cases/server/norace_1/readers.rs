@@ -1,7 +1,7 @@
 //! Many readers, large messages, and readers that are too slow.
 
 use crate::Cx;
-use crate::kit::{PATIENCE, Raw, Server, eventually};
+use crate::kit::{PATIENCE, Raw, Server, eventually, in_time};
 use futures_util::future::join_all;
 use std::collections::HashSet;
 
@@ -40,6 +40,9 @@ async fn large_messages_are_no_reason(cx: Cx) {
     let (_, msgs) = tokio::join!(publish(&server, COUNT), async {
         let mut lengths = Vec::new();
         while lengths.len() < COUNT {
+            // The server holds the publisher back for some milliseconds a message, which is the reader's deadline.
+            let whole = format!("MSG foo 1 {MB}\r\n").len() + MB + 2;
+            in_time!(c.brings(whole).await, "the reader has fallen behind");
             lengths.push(c.read_msg().await.payload.len());
         }
         lengths
