@@ -260,6 +260,9 @@ pub trait Owner: Send + Sync {
     }
     /// Sends a PING on a route, unless one was sent since `time`; see [`super::fence`].
     fn ping_since(&self, _time: Mono) {}
+    /// Has a gateway connect to another server, if it ends at one of these and that one answers no PING.
+    /// The first call sends the PING, and a later one decides.
+    fn leave_if_silent(&self, _servers: &[String]) {}
     /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false

@@ -1,10 +1,7 @@
 //! A crashed leader is replaced at once, and a working one stays.
 
-use super::{
-    Cluster, MILLI, SETTLE, leader, start_with, with_cluster, with_cluster_in, with_uneven_cluster,
-};
-use nats_server::Server;
-use nats_server::base::sim::{Death, Delay, Host, Process, Settings};
+use super::{Cluster, MILLI, SETTLE, leader, with_cluster, with_cluster_in, with_uneven_cluster};
+use nats_server::base::sim::{Death, Delay, Settings};
 use nats_testkit::nats;
 use serde_json::json;
 
@@ -84,103 +81,6 @@ fn a_confirmed_consumer_keeps_its_start_without_its_first_leader() {
 #[test]
 fn a_killed_leader_is_replaced_without_a_timeout() {
     with_uneven_cluster(async |cluster| cluster.fails_over_within(300).await);
-}
-
-impl Cluster {
-    /// Starts a server of the cluster C or D, which has three each.
-    async fn start_with_gateway(host: Host, at: usize) -> (Process, Server) {
-        let (name, first) = [("C", 0), ("D", 3)][at / 3];
-        let routes = Vec::from_iter((first..first + 3).map(|at| format!("nats://n{at}:6222")));
-        let config = format!(
-            "server_name: n{at}, http_port: 8222, jetstream {{ store_dir: /store }}
-             accounts {{ $SYS {{ users: [{{ user: admin, password: x }}] }} }}
-             cluster {{ name: {name}, port: 6222, routes: {routes:?} }}
-             gateway {{ name: {name}, port: 7222, gateways: [
-               {{ name: C, url: nats://n0:7222 }}, {{ name: D, url: nats://n3:7222 }}] }}"
-        );
-        start_with(host.start(), config).await
-    }
-
-    async fn become_two_clusters(&mut self) {
-        self.servers.iter().for_each(|(process, _)| process.die(Death::Kill));
-        let mut hosts = Vec::from_iter(self.servers.drain(..).map(|it| it.0.host().clone()));
-        hosts.extend((3..6).map(|at| self.world.add_host(&format!("n{at}"), 0)));
-        for (at, host) in hosts.into_iter().enumerate() {
-            self.servers.push(Self::start_with_gateway(host, at).await);
-        }
-        self.world.sleep(5 * SETTLE).await;
-    }
-
-    fn live_meta_leaders(&self) -> Vec<usize> {
-        Vec::from_iter((0..6).filter(|at| {
-            let (process, server) = &self.servers[*at];
-            process.is_alive()
-                && server.jetstream().unwrap().cluster().unwrap().node.is_meta_leader()
-        }))
-    }
-
-    /// Whether all servers of the other cluster send through this one.
-    async fn is_only_gateway(&self, at: usize) -> bool {
-        let response = self.exchange(at, 8222, "GET /gatewayz HTTP/1.0\r\n\r\n").await;
-        let gatewayz: serde_json::Value =
-            serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
-        gatewayz["inbound_gateways"][["D", "C"][at / 3]]
-            .as_array()
-            .is_some_and(|all| all.len() >= 3)
-    }
-
-    async fn assert_replaced(&self, at: usize, death: Death) {
-        self.servers[at].0.die(death);
-        self.world.sleep(2000 * MILLI).await;
-        assert_eq!(self.live_meta_leaders().len(), 1, "no leader after {death:?}");
-    }
-}
-
-#[test]
-fn the_meta_leader_of_two_clusters_is_replaced_within_two_seconds() {
-    with_uneven_cluster(async |cluster| {
-        cluster.become_two_clusters().await;
-        for death in [Death::Kill, Death::PowerCut].repeat(3) {
-            let at = cluster.live_meta_leaders()[0];
-            // The next test has that power cut.
-            let death = if cluster.is_only_gateway(at).await { Death::Kill } else { death };
-            cluster.assert_replaced(at, death).await;
-            let host = cluster.servers[at].0.host().clone();
-            cluster.servers[at] = Cluster::start_with_gateway(host, at).await;
-            cluster.world.sleep(5 * SETTLE).await;
-        }
-    });
-}
-
-#[test]
-#[should_panic(expected = "no leader after PowerCut")]
-fn known_issue_a_silent_server_keeps_the_gateway_connections_that_end_at_it() {
-    with_uneven_cluster(async |cluster| {
-        cluster.become_two_clusters().await;
-        // A server that starts dials either the configured server, or one that it has heard of.
-        let at = 0;
-        for other in (3..6).cycle().take(60) {
-            if cluster.is_only_gateway(at).await {
-                break;
-            }
-            let host = cluster.servers[other].0.host().clone();
-            cluster.servers[other].0.die(Death::Kill);
-            cluster.servers[other] = Cluster::start_with_gateway(host, other).await;
-            cluster.world.sleep(5 * SETTLE).await;
-        }
-        assert!(cluster.is_only_gateway(at).await);
-        if cluster.live_meta_leaders() != [at] {
-            let body = json!({"placement": {"preferred": format!("n{at}")}}).to_string();
-            let login = r#"CONNECT {"user":"admin","pass":"x"}"#;
-            let request = format!(
-                "{login}\r\nPUB $JS.API.META.LEADER.STEPDOWN r {}\r\n{body}\r\n",
-                body.len()
-            );
-            cluster.exchange(at, 4222, &request).await;
-        }
-        assert_eq!(cluster.live_meta_leaders(), [at]);
-        cluster.assert_replaced(at, Death::PowerCut).await;
-    });
 }
 
 /// A route's reader leaves the entries to a task, which may run after the route has closed.

@@ -28,6 +28,7 @@ mod restores;
 mod scaling;
 mod sessions;
 mod sources;
+mod two_clusters;
 mod waits;
 
 use nats_server::Server;

@@ -171,10 +171,20 @@ impl Sublist {
 
     /// Completes when this server knows the interest that another cluster has by now. The caller needs a timeout.
     pub async fn flush_gateway(&self, cluster: &str) {
-        let gateway = self.interests().iter().find_map(|it| it.gateway_to(cluster));
-        if let Some(pong) = gateway.and_then(|it| it.owner()?.round_trip()) {
+        if let Some(pong) = self.gateway_to(cluster).and_then(|it| it.owner()?.round_trip()) {
             // A gateway that has closed brings nothing more.
             let _ = pong.await;
+        }
+    }
+
+    fn gateway_to(&self, cluster: &str) -> Option<Arc<Endpoint>> {
+        self.interests().iter().find_map(|it| it.gateway_to(cluster))
+    }
+
+    /// Tells the gateway to a cluster which servers that cluster reports as silent.
+    pub fn leave_silent_gateway(&self, cluster: &str, servers: &[String]) {
+        if let Some(gateway) = self.gateway_to(cluster).and_then(|it| it.owner()) {
+            gateway.leave_if_silent(servers);
         }
     }
 

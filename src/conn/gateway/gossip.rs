@@ -5,6 +5,7 @@
 
 use super::Gateway;
 use super::remote::Remote;
+use super::solicit::Reason;
 use crate::conn::context::Context;
 use crate::wire::server_info::{ServerInfo, line};
 use std::sync::Arc;
@@ -46,7 +47,7 @@ impl Context {
         remote.set_tls(gateways.certificates(), timeout);
         match gateways.add_remote(&remote) {
             Some(known) => known.add_urls(&info.gateway_urls),
-            None => self.solicit_gateway(remote, true),
+            None => self.solicit_gateway(remote, Reason::New),
         }
     }
 

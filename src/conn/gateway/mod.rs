@@ -58,6 +58,9 @@ use tokio::sync::oneshot;
 /// Longest interval between PINGs, kept short because queue groups pick clusters by RTT.
 const PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
 
+/// How long a server that its own cluster reports as silent has to answer a PING, beyond two round trips.
+const LAST_CHANCE: Duration = Duration::from_millis(200);
+
 /// The destination of an outbound connection.
 #[derive(Clone, Debug)]
 struct Target {
@@ -84,6 +87,8 @@ struct Ctl {
     admitted: bool,
     /// Set to prevent a reconnect.
     done: bool,
+    /// Set when the peer has fallen silent, so that the reconnect goes to another server at once.
+    is_silent: bool,
 }
 
 impl Gateway {
@@ -157,6 +162,17 @@ impl Owner for Gateway {
 
     fn round_trip(&self) -> Option<oneshot::Receiver<()>> {
         Some(self.request_pong())
+    }
+
+    fn leave_if_silent(&self, servers: &[String]) {
+        let name = self.info().name;
+        if servers.contains(&name)
+            && self.is_silent_for(LAST_CHANCE)
+            && !std::mem::replace(&mut self.ctl().is_silent, true)
+        {
+            self.log_info(&format!("Server {name:?} has fallen silent; connecting to another one"));
+            self.close_as_stale();
+        }
     }
 
     fn slow_consumer(&self) {}

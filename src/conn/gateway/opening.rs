@@ -1,6 +1,7 @@
 //! Setup and teardown of a gateway connection.
 
 use super::registry::Gateways;
+use super::solicit::Reason;
 use super::{Gateway, Target};
 use crate::base::net::Stream;
 use crate::broker::{CloseReason, Endpoint, Kind};
@@ -133,11 +134,12 @@ impl Gateway {
         let remote = target.remote.clone();
         self.log_debug(&format!("Attempting reconnect for gateway {:?}", remote.name));
         let clock = self.ctx.hub.env.clock().clone();
-        let pause = self.ctx.reconnect_pause(remote.implicit);
+        let silent = self.peer.filter(|_| self.ctl().is_silent);
+        let pause = self.ctx.reconnect_pause(remote.implicit || silent.is_some());
         let ctx = self.ctx.clone();
         self.ctx.tasks.spawn_abortable(async move {
             clock.sleep(pause).await;
-            ctx.solicit_gateway(remote, false);
+            ctx.solicit_gateway(remote, Reason::Lost { silent });
         });
     }
 }

@@ -148,6 +148,19 @@ pub(in crate::conn) trait Pulsing:
         }
     }
 
+    /// Whether nothing has come since a PING whose PONG is overdue by `patience`. Sends a PING if none
+    /// was sent after the last input.
+    fn is_silent_for(&self, patience: Duration) -> bool {
+        let (now, pulse) = (self.ctx.hub.env.clock().now(), self.pulse());
+        let mut sent = pulse.unanswered.iter().map(|(sent, _)| *sent);
+        if let Some(sent) = sent.find(|sent| *sent >= pulse.last_in) {
+            return !pulse.is_handling && now.since(sent) >= patience + 2 * pulse.rtt;
+        }
+        drop(pulse);
+        drop(self.request_pong());
+        false
+    }
+
     /// Handles a PONG.
     fn pong(&self) {
         self.note_peer_reads();
@@ -172,6 +185,10 @@ pub(in crate::conn) trait Pulsing:
         if self.pulse().pings_out < self.ping_settings().1 {
             return self.send_ping();
         }
+        self.close_as_stale();
+    }
+
+    fn close_as_stale(&self) {
         self.send_err("Stale Connection");
         self.ctx.hub.stats.stale_connections.add(self.endpoint.kind);
         self.endpoint.close(CloseReason::StaleConnection);

@@ -2,6 +2,9 @@
 //! closed, that have fallen silent, or whose disk has stalled.
 //!
 //! That only makes followers ask for pre-votes, so a leader that a majority still hears stays.
+//!
+//! Another cluster may send all its traffic through the silent server. The pulses therefore name that server to the
+//! other clusters, whose gateways then connect to another one.
 
 use super::input::Input;
 use super::{Group, Node};
@@ -43,13 +46,13 @@ impl Pulser {
                     }
                 ));
             }
-            service::publish_using(hub, &endpoint, DiskUse::Never, &mut |posts| {
-                pulser.send(now, is_stalled, posts);
-            });
             // The reader of a route may be waiting for the disk, and pulses behind it.
             if !disk.has_overdue_step() {
                 pulser.replace_silent_leaders(now);
             }
+            service::publish_using(hub, &endpoint, DiskUse::Never, &mut |posts| {
+                pulser.send(now, is_stalled, posts);
+            });
             clock.sleep_until(now.after(INTERVAL).floor(INTERVAL)).await;
         }
     }
@@ -60,16 +63,18 @@ impl Pulser {
         let full = node.is_disk_full();
         let hears = node.pulses.lock().heard(now).map(|id| id.to_string()).collect();
         let leads = node.balance.offered_room().filter(|_| !full && !stalled);
-        let payload =
-            &json::compact(&Pulse { from: node.id.to_string(), full, stalled, hears, leads });
         let (peers, cluster) = (node.peers(), node.ctx.cluster_name());
+        let silent = Vec::from_iter(node.pulses.lock().silent(now).filter_map(|id| peers.name(id)));
+        let has_fault = full || stalled || !silent.is_empty();
+        let pulse = Pulse { from: node.id.to_string(), full, stalled, hears, leads, silent };
+        let payload = &json::compact(&pulse);
         let leads_meta =
             node.meta_group().is_some_and(|it| it.led_term.load(Ordering::Acquire) != 0);
         let others = node.ctx.hub.other_clusters.load();
         for (id, peer) in peers.iter().filter(|(id, _)| *id != node.id && peers.is_ours(*id)) {
             // The pulses of all servers would burden the links between clusters, and only the meta group spans them.
             let is_followed = leads_meta && others.contains(&peer.cluster);
-            if peer.cluster == cluster || is_followed || full || stalled {
+            if peer.cluster == cluster || is_followed || has_fault {
                 let to = &[PULSES, &id.0].concat();
                 posts.post_internal(&Post {
                     account,
@@ -93,6 +98,7 @@ impl Pulser {
             match silence.filter(|silence| *silence < timeout - INTERVAL) {
                 Some(silence) => node.pulses.lock().excuse(peer, silence + INTERVAL),
                 None => {
+                    node.pulses.lock().note_silent(now, peer);
                     node.lose(peer);
                     // Direct gets go to a queue group.
                     if let Some((system, name)) =
@@ -123,10 +129,14 @@ impl Service for Pulser {
             if pulse.stalled {
                 node.replace_leader(from, |it| it.disk_use == DiskUse::Usual && !it.is_stalled());
             }
-            match peer.cluster == **node.ctx.hub.cluster.load() {
-                true => node.pulses.lock().record(now, node.id, from, pulse),
-                false => node.pulses.lock().record_afar(now, from, pulse),
+            if peer.cluster == **node.ctx.hub.cluster.load() {
+                node.pulses.lock().record(now, node.id, from, pulse);
+                continue;
             }
+            if let Some(system) = node.ctx.system.as_ref().filter(|_| !pulse.silent.is_empty()) {
+                system.sublist.leave_silent_gateway(&peer.cluster, &pulse.silent);
+            }
+            node.pulses.lock().record_afar(now, from, pulse);
         }
     }
 }

@@ -12,6 +12,8 @@ pub const INTERVAL: Duration = Duration::from_millis(250);
 const HOLDS: Duration = INTERVAL.saturating_mul(4);
 /// Another server has to reach more servers for this long, since routes do not come up at once.
 const REACHES_MORE_FOR: Duration = Duration::from_secs(1);
+/// A silent server is reported for this long. By then its connections have been closed as stale.
+const REPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// The state of a server.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,6 +29,15 @@ pub struct Pulse {
     pub hears: Vec<String>,
     /// How many streams and consumers it leads, if it takes more.
     pub leads: Option<[usize; 2]>,
+    /// The names of the servers of its cluster that have fallen silent. Gateways should end elsewhere.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
+}
+
+impl Pulse {
+    fn hears(&self, id: &PeerId) -> bool {
+        self.hears.iter().any(|it| it.as_bytes() == id.0)
+    }
 }
 
 #[derive(Debug)]
@@ -43,8 +54,10 @@ struct Heard {
 #[derive(Debug, Default)]
 pub struct Pulses {
     near: SortedMap<PeerId, Heard>,
-    /// Servers of other clusters only send pulses while they lead the meta group, or their disks fail.
+    /// Servers of other clusters only send pulses while they lead the meta group, or have a fault to report.
     afar: SortedMap<PeerId, Heard>,
+    /// The servers of this cluster that have fallen silent, and when.
+    silent: SortedMap<PeerId, Mono>,
     /// When a server of this cluster last came or went.
     changed: Mono,
 }
@@ -52,7 +65,7 @@ pub struct Pulses {
 impl Pulses {
     /// Takes the pulse of a server in the cluster of `own`.
     pub fn record(&mut self, now: Mono, own: PeerId, from: PeerId, pulse: Pulse) {
-        let hears = |id: &PeerId| pulse.hears.iter().any(|it| it.as_bytes() == id.0);
+        let hears = |id: &PeerId| pulse.hears(id);
         let others = self.near.keys().filter(|id| **id != from);
         let reaches_more =
             pulse.hears.len() > others.clone().count() + 1 && others.chain([&own]).all(hears);
@@ -60,6 +73,7 @@ impl Pulses {
         let reaches_more = reaches_more.then(|| before.flatten().unwrap_or(now));
         self.near.insert(from, Heard { pulse, at: now, silence: Duration::ZERO, reaches_more });
         if before.is_none() {
+            self.silent.remove(&from);
             self.changed = now;
         }
     }
@@ -93,6 +107,20 @@ impl Pulses {
         if self.near.remove(&peer).is_some() {
             self.changed = now;
         }
+    }
+
+    /// Notes that a server is about to be lost for its silence, and not for a closed route.
+    pub fn note_silent(&mut self, now: Mono, peer: PeerId) {
+        if self.near.contains_key(&peer) {
+            self.silent.insert(peer, now);
+        }
+    }
+
+    /// See [`Pulse::silent`]. A server that another one hears is only behind a cut link.
+    pub fn silent(&self, now: Mono) -> impl Iterator<Item = PeerId> {
+        let lately = self.silent.iter().filter(move |(_, at)| now.since(**at) < REPORTED_FOR);
+        let is_heard = move |id: &PeerId| self.recent(now).any(|(_, it)| it.pulse.hears(id));
+        lately.map(|(id, _)| *id).filter(move |id| !is_heard(id))
     }
 
     fn recent(&self, now: Mono) -> impl Iterator<Item = (PeerId, &Heard)> {
@@ -145,6 +173,22 @@ mod tests {
         assert_eq!(rounds, Some(5));
         pulses.excuse(other, INTERVAL);
         assert!(pulses.listen(5 * INTERVAL).is_empty());
+    }
+
+    #[test]
+    fn a_server_is_reported_while_nobody_hears_it() {
+        let [own, middle, far] = ["a", "b", "c"].map(PeerId::of_server);
+        let (mut pulses, now) = (Pulses::default(), Mono(0));
+        pulses.record(now, own, far, pulse(&[own, middle]));
+        pulses.note_silent(now, far);
+        pulses.lose(now, far);
+        pulses.record(now, own, middle, pulse(&[own, far]));
+        assert_eq!(pulses.silent(now).count(), 0);
+        pulses.record(now, own, middle, pulse(&[own]));
+        assert_eq!(Vec::from_iter(pulses.silent(now)), [far]);
+        assert_eq!(pulses.silent(now.after(REPORTED_FOR)).count(), 0);
+        pulses.record(now, own, far, pulse(&[]));
+        assert_eq!(pulses.silent(now).count(), 0);
     }
 
     #[test]
