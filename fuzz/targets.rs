@@ -255,7 +255,8 @@ pub fn headers(data: &[u8]) {
     let value = parts.next().unwrap_or_default();
     let _ = headers::value(block, key);
     let _ = headers::trace_request(block);
-    let _ = nats_server::wire::mqtt::wishes::Wishes::read(block).map(|it| it.live_headers(block));
+    let _ = nats_server::wire::mqtt::publish_options::PublishOptions::read(block)
+        .map(|it| it.live_headers(block));
     let fields = headers::fields(block).count();
     assert!(fields <= block.len());
     type Edit = fn(&mut Vec<u8>, &[u8], &[u8]);

@@ -15,7 +15,7 @@ use super::nkey::{NkeyError, PublicKey, decode_signature};
 use super::password;
 use super::permissions::Checker;
 use super::users::ConnectionType;
-use crate::base::lane::Busy;
+use crate::base::fair_semaphore::Busy;
 use crate::base::secret::Secret;
 use crate::model::{Rate, RateError};
 use crate::wire::x509::PeerCert;

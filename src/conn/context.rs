@@ -13,7 +13,7 @@ use super::settings::Settings;
 use super::throttle::SharedLimits;
 use super::timers::Timers;
 use super::websocket;
-use crate::base::lane::{Busy, Lane};
+use crate::base::fair_semaphore::{Busy, FairSemaphore};
 use crate::base::limits::AUTH_HOOKS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::{TaskScope, half_the_cores};
@@ -98,10 +98,10 @@ pub struct Context {
     pub tasks: TaskScope,
     /// Receives connection events.
     observer: OnceLock<Weak<dyn Observer>>,
-    /// The lanes of the kinds of [`Check`].
-    passwords: Lane,
-    server_passwords: Lane,
-    hooks: Lane,
+    /// The semaphores of the kinds of [`Check`].
+    passwords: FairSemaphore,
+    server_passwords: FairSemaphore,
+    hooks: FairSemaphore,
     phase: AtomicU8,
     said: Mutex<HashMap<String, crate::base::Mono>>,
     tls_rate: Mutex<Option<TlsRate>>,
@@ -159,8 +159,8 @@ impl Context {
             ocsp: Peers::new(&hub.env, &hub.log),
             server_statuses: ServerStatuses::new(&hub.env),
             tasks: hub.tasks.clone(),
-            passwords: Lane::new(half_the_cores(&hub.env)),
-            server_passwords: Lane::new(half_the_cores(&hub.env)),
+            passwords: FairSemaphore::new(half_the_cores(&hub.env)),
+            server_passwords: FairSemaphore::new(half_the_cores(&hub.env)),
             hub,
             accounts,
             settings: ArcSwap::from_pointee(settings),
@@ -179,7 +179,7 @@ impl Context {
             timers: Timers::default(),
             rate_limits: SharedLimits::default(),
             observer: OnceLock::new(),
-            hooks: Lane::new(AUTH_HOOKS_MAX),
+            hooks: FairSemaphore::new(AUTH_HOOKS_MAX),
             phase: AtomicU8::new(Phase::Running as u8),
             said: Mutex::new(Rank::Leaf, HashMap::new()),
             tls_rate: Mutex::new(Rank::Leaf, None),
@@ -249,19 +249,19 @@ impl Context {
     }
 
     /// Runs a check of credentials that takes long, outside the network threads. It takes turns by
-    /// `owner` ([`Lane::turn`]). Returns `None` if it panicked.
+    /// `owner` ([`FairSemaphore::acquire`]). Returns `None` if it panicked.
     pub async fn check<T: Send + 'static>(
         &self,
         check: Check,
         owner: &[&str],
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<Option<T>, Busy> {
-        let lane = match check {
+        let semaphore = match check {
             Check::Password => &self.passwords,
             Check::ServerPassword => &self.server_passwords,
             Check::Hook => &self.hooks,
         };
-        let checked = lane.run(self.hub.env.clock(), &self.tasks, owner, work).await;
+        let checked = semaphore.run(self.hub.env.clock(), &self.tasks, owner, work).await;
         let line = "Credentials were refused unchecked: too many logins are waiting";
         if checked.is_err() && self.first_in_a_while(line) {
             self.hub.log.warn(format_args!("{line}"));

@@ -2,7 +2,7 @@
 
 use super::{Monitor, Port};
 use crate::auth::password::{needs_hashing, verify};
-use crate::base::lane::Lane;
+use crate::base::fair_semaphore::FairSemaphore;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::secret::Secret;
 use crate::config::http_authorization::HttpAuthorization;
@@ -27,14 +27,14 @@ pub enum Refused {
 /// Checks hashed secrets apart from the logins of clients, and each right one only once.
 #[derive(Debug)]
 pub(super) struct Hashing {
-    lane: Lane,
+    semaphore: FairSemaphore,
     /// For the password and the token, the digest of the last hash and secret that have matched.
     verified: Mutex<[Option<[u8; 32]>; 2]>,
 }
 
 impl Default for Hashing {
     fn default() -> Self {
-        Self { lane: Lane::new(1), verified: Mutex::new(Rank::Leaf, [None; 2]) }
+        Self { semaphore: FairSemaphore::new(1), verified: Mutex::new(Rank::Leaf, [None; 2]) }
     }
 }
 
@@ -121,7 +121,8 @@ impl Monitor {
             }
             matches
         };
-        let checked = self.hashing.lane.run(self.clock(), &self.ctx.tasks, &[peer], check).await;
+        let checked =
+            self.hashing.semaphore.run(self.clock(), &self.ctx.tasks, &[peer], check).await;
         Ok(checked.map_err(|_| Refused::Busy)?.unwrap_or(false))
     }
 }

@@ -61,9 +61,9 @@ pub use ipqueuesz::{QueueLength, SystemQueues};
 pub use serve::Port;
 
 use crate::base::container::cores;
+use crate::base::fair_semaphore::FairSemaphore;
 use crate::base::fs::Gate;
 use crate::base::host::open_files_limit;
-use crate::base::lane::Lane;
 use crate::base::limits::{MONITOR_ANSWERS_MAX, MONITOR_KEPT_MAX, MONITOR_KEPT_SHARE};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
@@ -99,8 +99,8 @@ pub struct Monitor {
     usage: Arc<Usage>,
     history: Arc<console::History>,
     /// Limit how many HTTP requests are answered at once. Health checks do not wait for others.
-    answers: Lane,
-    health_checks: Lane,
+    answers: FairSemaphore,
+    health_checks: FairSemaphore,
     hashing: Arc<guard::Hashing>,
     /// Limits how many HTTP connections stay open between requests.
     kept: Arc<Semaphore>,
@@ -136,8 +136,8 @@ impl Monitor {
             base_path,
             usage: Arc::default(),
             history: Arc::default(),
-            answers: Lane::new(MONITOR_ANSWERS_MAX),
-            health_checks: Lane::new(MONITOR_ANSWERS_MAX),
+            answers: FairSemaphore::new(MONITOR_ANSWERS_MAX),
+            health_checks: FairSemaphore::new(MONITOR_ANSWERS_MAX),
             hashing: Arc::default(),
             kept: Arc::new(Semaphore::new(kept.min(MONITOR_KEPT_MAX))),
             requests: Arc::new(Mutex::new(Rank::Leaf, SortedMap::new())),

@@ -104,7 +104,7 @@ impl Monitor {
                     return std::future::pending().await;
                 }
                 let query = || Query::parse(head.uri.query().unwrap_or(""));
-                let lane = match head.uri.path().ends_with("/healthz") {
+                let semaphore = match head.uri.path().ends_with("/healthz") {
                     true if healthz::is_quick(&monitor, &query()) => {
                         return Ok(monitor.answer(&head, admitted.is_ok()));
                     }
@@ -115,7 +115,7 @@ impl Monitor {
                 let answering = monitor.clone();
                 let answer = move || answering.answer(&head, admitted.is_ok());
                 let answer =
-                    lane.run(monitor.clock(), &monitor.ctx.tasks, &[&address], answer).await;
+                    semaphore.run(monitor.clock(), &monitor.ctx.tasks, &[&address], answer).await;
                 answer.ok().flatten().ok_or(io::Error::other("it got no turn, or panicked"))
             }
         });

@@ -18,7 +18,7 @@ use crate::broker::endpoint::Postponed;
 use crate::broker::{Account, Endpoint, Post, service};
 use crate::conn::client::{Client, Devices};
 use crate::model::api::errors::{self, ApiError};
-use crate::wire::mqtt::wishes::Wishes;
+use crate::wire::mqtt::publish_options::PublishOptions;
 use crate::wire::mqtt::{Property, topic};
 use crate::wire::{headers, mark};
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ const MESSAGE_ID: &[u8] = b"Nats-Msg-Id";
 #[derive(Debug)]
 pub(super) struct Waiting {
     origin: Origin,
-    wishes: Wishes,
+    options: PublishOptions,
     topic: Vec<u8>,
     payload: Box<[u8]>,
     extras: Extras,
@@ -95,7 +95,7 @@ impl Origin {
 }
 
 impl Devices for Mqtt {
-    fn keep(self: Arc<Self>, from: &Arc<Client>, message: &Post<'_>, wishes: Wishes) {
+    fn keep(self: Arc<Self>, from: &Arc<Client>, message: &Post<'_>, options: PublishOptions) {
         let Post { account, subject, reply, headers: block, payload, .. } = *message;
         let (ctx, of_account) = (from.ctx(), self.of(account));
         let sessions = of_account.sessions.get();
@@ -103,7 +103,7 @@ impl Devices for Mqtt {
             client: from.clone(),
             account: account.clone(),
             subject: subject.into(),
-            reply: if wishes.confirm { reply.into() } else { Box::default() },
+            reply: if options.confirm { reply.into() } else { Box::default() },
             server: self
                 .endpoint
                 .get_or_init(|| service::endpoint(&ctx.hub, Weak::<Sessions>::new()))
@@ -114,10 +114,10 @@ impl Devices for Mqtt {
                 || ctx.hub.cluster_acknowledger(&account.name, b"$MQTT.msgs.any").is_some()
         };
         // A client that only passes on a device's headers must not set MQTT up in its account.
-        let insists = wishes.retain || wishes.confirm;
+        let insists = options.retain || options.confirm;
         let has_port = ctx.mqtt_port.get().is_some() || ctx.websocket.get().is_some();
         let is_possible = sessions.is_some() || insists && has_port || is_in_use();
-        let topic = match (wishes.fault, topic_of(subject)) {
+        let topic = match (options.fault, topic_of(subject)) {
             (None, Some(topic)) if is_possible => topic,
             (Some(fault), _) => return origin.refuse_later(errors::BAD_REQUEST.saying(fault)),
             _ if !insists => return,
@@ -131,7 +131,7 @@ impl Devices for Mqtt {
             }
         };
         let mut extras = Extras::live(block);
-        if !wishes.confirm
+        if !options.confirm
             && extras.response_topic().is_none()
             && let Some(topic) =
                 topic_of(mark::bare(reply)).and_then(|topic| String::from_utf8(topic).ok())
@@ -142,12 +142,12 @@ impl Devices for Mqtt {
         let is_busy = load.waiting >= BUSY.0 || load.bytes >= BUSY.1;
         let waiting = Waiting {
             origin: origin.clone(),
-            wishes,
+            options,
             topic,
             payload: payload.into(),
             extras,
             id: headers::value(block, MESSAGE_ID).filter(|id| !id.is_empty()).map(Into::into),
-            storing: sessions.filter(|_| wishes.retain).map(|it| it.retained.backlog.begin()),
+            storing: sessions.filter(|_| options.retain).map(|it| it.retained.backlog.begin()),
             _publisher_waits: is_busy.then(|| from.endpoint.postpone()),
         };
         let bytes = 2 * subject.len() + 2 * reply.len() + block.len() + payload.len();
@@ -201,14 +201,15 @@ struct Copy<'a> {
 async fn store(sessions: &Sessions, batch: &[Waiting]) {
     let (api, mut copies) = (&sessions.api, Vec::new());
     for (of, waiting) in batch.iter().enumerate() {
-        let Waiting { origin: Origin { client, subject, .. }, wishes, payload, extras, .. } =
+        let Waiting { origin: Origin { client, subject, .. }, options, payload, extras, .. } =
             waiting;
-        let message = Message { subject, qos: wishes.qos, retain: wishes.retain, payload, extras };
-        let user = if wishes.retain { client.configured_user() } else { String::new() };
+        let message =
+            Message { subject, qos: options.qos, retain: options.retain, payload, extras };
+        let user = if options.retain { client.configured_user() } else { String::new() };
         let [retained, mut kept] = message.copies(&waiting.topic, &api.server, &user);
         // The subject keeps a client from using the id of a message that it may not publish.
         let own = waiting.id.as_ref().map(|id| [subject, &b" "[..], id].concat());
-        let id = own.or_else(|| (wishes.qos == 2).then(|| api.unique().into_bytes()));
+        let id = own.or_else(|| (options.qos == 2).then(|| api.unique().into_bytes()));
         if let Some((kept, id)) = kept.as_mut().zip(id) {
             headers::append(kept.headers.to_mut(), MESSAGE_ID, &id);
         }

@@ -4,7 +4,7 @@ use super::Operator;
 use super::resolver::directory::StoreError;
 use super::resolver::{FetchError, Resolver};
 use crate::auth::nkey::{Kind, PublicKey};
-use crate::base::lane::Lane;
+use crate::base::fair_semaphore::FairSemaphore;
 use crate::base::limits::{RESOLVER_FETCHES_MAX, TRUSTED_FETCHES_MAX};
 use crate::base::text::go_duration;
 use crate::base::weak_map::WeakMap;
@@ -27,21 +27,21 @@ pub(super) enum Asker<'a> {
 /// Has a value when a look-up has ended.
 type Outcome = watch::Receiver<Option<Result<String, FetchError>>>;
 
-/// The turns at the resolver, and the look-ups that are under way.
+/// The permits for the resolver, and the look-ups that are under way.
 #[derive(Debug)]
 pub(super) struct LookUps {
-    reads: Lane,
-    of_strangers: Lane,
-    of_trusted: Lane,
+    reads: FairSemaphore,
+    of_strangers: FairSemaphore,
+    of_trusted: FairSemaphore,
     running: WeakMap<String, Outcome>,
 }
 
 impl Default for LookUps {
     fn default() -> Self {
         Self {
-            reads: Lane::new(RESOLVER_FETCHES_MAX),
-            of_strangers: Lane::new(RESOLVER_FETCHES_MAX),
-            of_trusted: Lane::new(TRUSTED_FETCHES_MAX),
+            reads: FairSemaphore::new(RESOLVER_FETCHES_MAX),
+            of_strangers: FairSemaphore::new(RESOLVER_FETCHES_MAX),
+            of_trusted: FairSemaphore::new(TRUSTED_FETCHES_MAX),
             running: WeakMap::default(),
         }
     }
@@ -51,9 +51,9 @@ impl Operator {
     /// The JWT of an account, from wherever the resolver has it.
     pub(super) async fn find(&self, name: &str, asker: Asker<'_>) -> Result<String, FetchError> {
         let (Asker::Stranger(owner) | Asker::Trusted(owner)) = asker;
-        let turn = self.look_ups.reads.turn(self.env().clock(), &[owner]).await?;
+        let permit = self.look_ups.reads.acquire(self.env().clock(), &[owner]).await?;
         let stored = self.stored(name).await;
-        drop(turn);
+        drop(permit);
         match stored {
             Some(jwt) => Ok(jwt),
             None => self.look_up(name, asker).await,
@@ -76,12 +76,12 @@ impl Operator {
         let look_up = match running.get(&name) {
             Some(look_up) => look_up,
             None => {
-                let (lane, owner) = match asker {
+                let (semaphore, owner) = match asker {
                     Asker::Stranger(owner) => (of_strangers, owner),
                     Asker::Trusted(owner) => (of_trusted, owner),
                 };
                 // Others can join only after this, or they would wait in a stranger's line.
-                let turn = lane.turn(self.env().clock(), &[owner]).await?;
+                let permit = semaphore.acquire(self.env().clock(), &[owner]).await?;
                 let operator = self.this.upgrade().ok_or(FetchError::Busy)?;
                 let (done, outcome) = watch::channel(None);
                 let own = Arc::new(outcome);
@@ -90,7 +90,7 @@ impl Operator {
                     // The caller's connection may close while others still wait.
                     self.hub.tasks.spawn_abortable(async move {
                         done.send_replace(Some(operator.fetch(&name).await));
-                        drop((turn, own));
+                        drop((permit, own));
                     });
                 }
                 first

@@ -10,8 +10,8 @@ use crate::broker::batch::Publisher;
 use crate::broker::{Batch, Matched, Post, Publication};
 use crate::conn::guards::{destinations, is_reserved as is_reserved_reply, may_be_order};
 use crate::conn::trace::{Asked, Changed};
+use crate::wire::mqtt::publish_options::{self, PublishOptions};
 use crate::wire::mqtt::topic::is_reserved;
-use crate::wire::mqtt::wishes::{self, Wishes};
 use crate::wire::parser::parse_size;
 use crate::wire::subject::split_return_path;
 use crate::wire::{author, headers, mark};
@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 /// A cheap pre-check for [`Caller::publish_asking`], run on every message with headers.
 pub(super) fn may_ask(block: &[u8], has_permissions: bool) -> bool {
     headers::may_ask_for_trace_or(block, |line| {
-        line.starts_with(wishes::PREFIX)
+        line.starts_with(publish_options::PREFIX)
             || line.starts_with(author::AUTHOR_MAY)
             || has_permissions && may_be_order(line)
     })
@@ -86,16 +86,17 @@ impl Caller {
         let p = &untraced.as_ref().map_or(*p, |changed| changed.publication(p));
         // The server's own subjects, such as those of its copies, have these headers too.
         let is_delivered = !trace.as_ref().is_some_and(|trace| trace.only);
-        let wishes = Wishes::read(parts(p).0).filter(|_| is_delivered && !is_reserved(p.subject));
-        if trace.is_none() && wishes.is_none() {
+        let options =
+            PublishOptions::read(parts(p).0).filter(|_| is_delivered && !is_reserved(p.subject));
+        if trace.is_none() && options.is_none() {
             return self.publish_plain(state, batch, by, data, p);
         }
         if is_delivered && self.needs_grant(p.subject) {
             return self.publish_unasked(state, Turn { batch, by, data }, p);
         }
-        let changed = wishes.map(|wishes| Changed::new(wishes.live_headers(parts(p).0), p));
+        let changed = options.map(|options| Changed::new(options.live_headers(parts(p).0), p));
         let p = &changed.as_ref().map_or(*p, |changed| changed.publication(p));
-        let confirms = wishes.is_some_and(|wishes| wishes.confirm);
+        let confirms = options.is_some_and(|options| options.confirm);
         match self.admit_asking(batch, by, p) {
             Err(refusal) => trace.iter().for_each(|trace| trace.refuse(&refusal)),
             Ok((bound, result)) => {
@@ -105,7 +106,7 @@ impl Caller {
                     self.ok(batch);
                 }
                 let subject = result.delivered_as(p.subject);
-                wishes.into_iter().for_each(|wishes| self.keep_for_mqtt(subject, p, wishes));
+                options.into_iter().for_each(|options| self.keep_for_mqtt(subject, p, options));
                 let p = if confirms { &bare } else { p };
                 let wants_responders = state.no_responders && !p.reply.is_empty();
                 let reached = match &trace {
@@ -156,7 +157,7 @@ impl Caller {
     }
 
     /// Has a message stored for MQTT clients. `subject` is the one that it is delivered as.
-    fn keep_for_mqtt(&self, subject: &[u8], p: &Publication<'_>, wishes: Wishes) {
+    fn keep_for_mqtt(&self, subject: &[u8], p: &Publication<'_>, options: PublishOptions) {
         let Some(devices) = self.ctx().devices.get().and_then(Weak::upgrade) else { return };
         let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
         // An answer for one user is not kept for all subscribers.
@@ -166,7 +167,7 @@ impl Caller {
         let ((headers, payload), reply) = (parts(p), p.reply);
         let message =
             Post { account: &self.account, to: subject, subject, reply, headers, payload };
-        devices.keep(&self.client, &message, wishes);
+        devices.keep(&self.client, &message, options);
     }
 
     /// Traces a message over `max_payload`. `op` begins with its control line and may be truncated.

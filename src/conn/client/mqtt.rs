@@ -12,7 +12,7 @@ use crate::conn::timers::{Due, Kind};
 use crate::model::short_hash;
 use crate::wire::mqtt::Version;
 use crate::wire::mqtt::answer::{code, connack};
-use crate::wire::mqtt::wishes::Wishes;
+use crate::wire::mqtt::publish_options::PublishOptions;
 use crate::wire::subject::token_at;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ const DELIVERIES: [&[u8]; 2] = [b"$MQTT.sub.", b"$MQTT.deliver.pubrel."];
 
 /// The part of the server that stores messages for MQTT clients.
 pub trait Devices: Send + Sync {
-    /// Stores a message that a NATS client is publishing with these wishes. It does not wait.
-    fn keep(self: Arc<Self>, from: &Arc<Client>, message: &Post<'_>, wishes: Wishes);
+    /// Stores a message that a NATS client is publishing with these options. It does not wait.
+    fn keep(self: Arc<Self>, from: &Arc<Client>, message: &Post<'_>, options: PublishOptions);
 }
 
 crate::base::debug_by_name!(Devices);

@@ -27,7 +27,7 @@ impl Work for Flusher {
     fn run(self: Arc<Self>, posts: &mut Posts) {
         let Some(group) = self.0.upgrade() else { return };
         group.drive(posts, |state, now| {
-            state.awaits_courier = false;
+            state.is_in_write_batch = false;
             if let Some((term, index)) = state.unsaved.take() {
                 state.core.persisted(now, term, index);
             }

@@ -29,7 +29,7 @@
 //! | `reads.rs` | reads that see all that is committed |
 //! | `snapshots.rs` | snapshots and log compaction |
 //! | `durability.rs` | syncing the log |
-//! | `courier.rs` | one write for the entries of many groups |
+//! | `write_batcher.rs` | one write for the entries of many groups |
 //! | `memory.rs` | counts the log's memory against its account |
 //! | `recent.rs` | a cache of entries that the owner has not seen yet |
 //! | `running.rs` | all groups of this server |
@@ -57,7 +57,6 @@ mod actions;
 mod balance;
 mod beats;
 mod control;
-mod courier;
 mod driver;
 mod durability;
 pub mod extensions;
@@ -83,6 +82,7 @@ mod setup;
 mod shared_logs;
 mod snapshots;
 mod status;
+mod write_batcher;
 
 pub use balance::Balancer;
 pub use beats::Beats;
@@ -214,8 +214,8 @@ struct State {
     outbox: Posts,
     /// A thread is sending this group's messages.
     sending: bool,
-    /// The courier will have its unsaved entries written.
-    awaits_courier: bool,
+    /// The write batcher will have the unsaved entries written.
+    is_in_write_batch: bool,
     /// Counts it among the groups with proposals in flight.
     in_flight: Option<Held>,
     /// The last ack to the leader: when, where and what.
@@ -347,7 +347,7 @@ impl Group {
                     uncommitted: Underway::default(),
                     outbox: Posts::default(),
                     sending: false,
-                    awaits_courier: false,
+                    is_in_write_batch: false,
                     in_flight: None,
                     last_ack: None,
                     events: EventQueue::beginning_with(opened.snapshot),
@@ -421,7 +421,7 @@ impl Group {
         }
         if state.unsaved.is_some() {
             // The owner gets its events afterwards, so that the ack does not wait for them.
-            if !state.awaits_courier {
+            if !state.is_in_write_batch {
                 posts.later(self.dispatcher.flusher());
             }
         } else if state.events.begin() {
@@ -514,7 +514,7 @@ impl Group {
     /// When this member does not lead in that term.
     pub fn propose(&self, term: u64, batch: Batch, posts: &mut Posts) -> Result<u64, ProposeError> {
         let proposed = self.drive(posts, |state, now| {
-            self.call_courier(state);
+            self.join_write_batch(state);
             state.core.propose(now, term, batch)
         });
         proposed.unwrap_or(Err(ProposeError::NotLeader))

@@ -1,7 +1,7 @@
 //! The part of the Raft groups in the server's log: its start and end, their notes and their share of its space.
 
 use super::Node;
-use super::courier::Courier;
+use super::write_batcher::WriteBatcher;
 use crate::base::lock::{Mutex, Rank};
 use crate::jetstream::context::Context;
 use crate::raft::log::{LogError, Note};
@@ -19,7 +19,7 @@ pub struct SharedLogs {
     ctx: Arc<Context>,
     node: Weak<Node>,
     pub(super) wal: Arc<Wal>,
-    pub(super) courier: Courier,
+    pub(super) write_batcher: WriteBatcher,
     /// Keeps the export apart from the removal of imported folders.
     switching: Mutex<()>,
 }
@@ -37,7 +37,7 @@ impl Node {
             ctx: ctx.clone(),
             node: Arc::downgrade(self),
             wal,
-            courier: Courier::default(),
+            write_batcher: WriteBatcher::default(),
             switching: Mutex::new(Rank::Group, ()),
         });
         self.shared_logs.get_or_init(|| shared);

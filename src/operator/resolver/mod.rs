@@ -5,7 +5,7 @@ mod web;
 
 use crate::auth::claims::{self, Account};
 use crate::base::Env;
-use crate::base::lane::Busy;
+use crate::base::fair_semaphore::Busy;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedSet;
 use crate::config::operator::{OperatorOptions, Resolver as Wanted};

@@ -2,7 +2,7 @@
 
 use super::recover::{Flaw, Scan};
 use super::segment::{self, Segment};
-use super::witness::Witness;
+use super::sync_mark_file::SyncMarkFile;
 use super::{Options, Wal};
 use crate::base::Env;
 use crate::store::file::files::FileError;
@@ -22,7 +22,9 @@ impl Wal {
             segments.push((segment, len));
         }
         let is_lost = !scan.has_mark();
-        Witness::read(fs, &options.dir).into_iter().for_each(|mark| scan.add_witness(mark));
+        SyncMarkFile::read(fs, &options.dir)
+            .into_iter()
+            .for_each(|mark| scan.add_copied_mark(mark));
         scan.settle(&mut segments, options);
         let keys = options.keys.as_deref();
         segments.iter_mut().try_for_each(|(segment, _)| segment.read_beginning(keys))?;

@@ -12,7 +12,7 @@
 //! | `writer.rs` | appending to the buffer |
 //! | `output.rs` | writing and syncing; errors |
 //! | `busy.rs` | which logs a power cut puts in doubt |
-//! | `witness.rs` | a copy of the last mark |
+//! | `sync_mark_file.rs` | a copy of the last mark |
 //! | `recover.rs` | opening; torn ends and damage |
 //! | `check.rs` | finding damage without a change |
 //! | `reclaim.rs` | new segments, and the removal of old ones |
@@ -28,7 +28,7 @@ mod reclaim;
 mod record;
 mod recover;
 mod segment;
-mod witness;
+mod sync_mark_file;
 mod writer;
 
 use crate::base::Env;
@@ -46,8 +46,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
+use sync_mark_file::SyncMarkFile;
 use tokio::sync::Notify;
-use witness::Witness;
 use writer::{Body, Writer};
 
 /// The usual length of a segment.
@@ -141,7 +141,7 @@ pub struct Wal {
     /// See [`Wal::segment_full`].
     filled: Notify,
     /// Held during a sync, so that the threads which wait share the next one.
-    syncing: Mutex<Witness>,
+    syncing: Mutex<SyncMarkFile>,
     /// Held during a write.
     output: Mutex<Output>,
     /// See [`Wal::position`], [`Wal::synced`] and [`Wal::is_failing`].

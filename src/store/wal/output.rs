@@ -125,7 +125,7 @@ impl Wal {
     pub fn sync(&self) -> Result<(), FileError> {
         let position = self.position.load(Ordering::Acquire);
         let wanted = self.whole_writer()?.changed;
-        let mut witness = self.syncing.lock();
+        let mut mark_file = self.syncing.lock();
         let writer = self.writer.lock();
         if wanted <= writer.mark.synced && !writer.busy.needs_mark() && !self.is_failing() {
             self.synced.fetch_max(position, Ordering::AcqRel);
@@ -150,7 +150,7 @@ impl Wal {
         // This mark needs no sync of its own: without it, recovery only knows less.
         let (at, mark) = (writer.end(), writer.push_mark()?);
         drop(writer);
-        witness.write(self.env.fs(), &self.options.dir, at, mark);
+        mark_file.write(self.env.fs(), &self.options.dir, at, mark);
         self.is_failing.store(false, Ordering::Relaxed);
         self.synced.fetch_max(position, Ordering::AcqRel);
         Ok(())

@@ -12,7 +12,7 @@
 use super::index::{Index, Location};
 use super::record::{FORMAT, HEADER_LEN, Kind, Mark, Operation, Position, RESUMES};
 use super::segment::{self, Active, Reader, Segment, UNPUBLISHED};
-use super::witness::Witness;
+use super::sync_mark_file::SyncMarkFile;
 use super::writer::{Body, Writer};
 use super::{LOSS, LogId, Loss, NAME, Options, Wal};
 use crate::base::Env;
@@ -122,8 +122,8 @@ impl Scan {
         !self.marks.is_empty()
     }
 
-    /// Adds the witness's mark, if the segments have lost it.
-    pub(super) fn add_witness(&mut self, (at, mark): (Position, Mark)) {
+    /// Adds the mark from the [`SyncMarkFile`], if the segments have lost it.
+    pub(super) fn add_copied_mark(&mut self, (at, mark): (Position, Mark)) {
         if self.marks.last().is_none_or(|(last, _)| *last < at) {
             self.last_segment = self.last_segment.max(at.segment);
             self.marks.push((at, mark));
@@ -164,7 +164,7 @@ impl Scan {
             Some(Mark { busy: Some(busy), .. }) => {
                 (is_rebooted || is_interrupted) && busy.contains(log)
             }
-            // No witness tells such a log's interrupted write from a cut.
+            // No copy of a mark tells such a log's interrupted write from a cut.
             _ => is_interrupted || is_rebooted && last.is_some_and(|mark| !mark.always_synced),
         };
         let mut are_all_damaged = last.is_none();
@@ -211,7 +211,9 @@ impl Wal {
             scan.read(&segment, len)?;
             segments.push((segment, len));
         }
-        Witness::read(fs, &options.dir).into_iter().for_each(|mark| scan.add_witness(mark));
+        SyncMarkFile::read(fs, &options.dir)
+            .into_iter()
+            .for_each(|mark| scan.add_copied_mark(mark));
         let is_rebooted = scan.settle(&mut segments, &options);
         segments.iter_mut().try_for_each(|(segment, _)| segment.read_beginning(keys))?;
         let mut index = Index::default();
@@ -242,7 +244,7 @@ impl Wal {
             len: 0.into(),
             erases: false.into(),
             filled: Default::default(),
-            syncing: Mutex::new(Rank::WalSync, Witness::default()),
+            syncing: Mutex::new(Rank::WalSync, SyncMarkFile::default()),
             output: Mutex::new(Rank::WalOutput, Default::default()),
             position: 0.into(),
             synced: 0.into(),

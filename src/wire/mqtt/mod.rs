@@ -30,13 +30,13 @@ mod fields;
 pub mod packet;
 pub mod properties;
 pub mod publish;
+pub mod publish_options;
 mod reason;
 pub mod sparkplug;
 pub mod subscribe;
 #[cfg(test)]
 mod tests;
 pub mod topic;
-pub mod wishes;
 
 pub use ack::Ack;
 pub use connect::{Connect, Refused, Will};

@@ -15,7 +15,7 @@ const TO_CONFIRM: &str = "Nmqtt-Confirm";
 
 /// How a NATS client wants its message to reach MQTT clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wishes {
+pub struct PublishOptions {
     /// Its quality of service.
     pub qos: Qos,
     /// Whether later subscribers get it.
@@ -26,7 +26,7 @@ pub struct Wishes {
     pub fault: Option<Fault>,
 }
 
-/// Why the wishes of a message cannot be met.
+/// Why the options of a message cannot be met.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Fault {
@@ -38,7 +38,7 @@ pub enum Fault {
     Nothing,
 }
 
-impl Wishes {
+impl PublishOptions {
     /// Those of a header block; `None` if it has none.
     pub fn read(block: &[u8]) -> Option<Self> {
         let flag = |name: &'static str| match headers::value(block, name.as_bytes()) {
@@ -57,8 +57,8 @@ impl Wishes {
         let is_idle = (qos, retain, confirm) == (Ok(0), Ok(false), Ok(true));
         let fault = qos.and(retain).and(confirm).err().or(is_idle.then_some(Fault::Nothing));
         let (qos, retain) = (qos.unwrap_or(0), retain == Ok(true));
-        let wishes = Self { qos, retain, confirm: confirm != Ok(false), fault };
-        (wishes != Self::default()).then_some(wishes)
+        let options = Self { qos, retain, confirm: confirm != Ok(false), fault };
+        (options != Self::default()).then_some(options)
     }
 
     /// The header block that subscribers get in the place of `block`.

@@ -17,9 +17,9 @@ const NAME: &str = "mark.idx";
 
 /// The file, once it is open.
 #[derive(Debug, Default)]
-pub struct Witness(Option<Box<dyn File>>);
+pub struct SyncMarkFile(Option<Box<dyn File>>);
 
-impl Witness {
+impl SyncMarkFile {
     /// The copy in the log's folder, if it is sound.
     pub fn read(fs: &dyn Fs, dir: &Path) -> Option<(Position, Mark)> {
         let file = fs.read(&dir.join(NAME)).ok()?;

@@ -1,6 +1,6 @@
 //! Limits how much of one kind of work runs at once.
 //!
-//! Work that strangers can cause goes through a lane of its own, so that it never takes all of the
+//! Work that strangers can cause goes through a semaphore of its own, so that it never takes all of the
 //! blocking threads or descriptors that the rest of the server needs.
 
 use super::Clock;
@@ -10,27 +10,31 @@ use super::weak_map::WeakMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A number of turns, which go round among the owners of the work that waits.
+/// A number of permits, which go round among the owners of the work that waits.
 #[derive(Clone, Debug)]
-pub struct Lane {
-    turns: Arc<Semaphore>,
-    /// The line of each owner. Only its first waits for a turn, so it delays other owners by one.
+pub struct FairSemaphore {
+    permits: Arc<Semaphore>,
+    /// The line of each owner. Only its first waits for a permit, so it delays other owners by one.
     lines: Arc<WeakMap<String, Semaphore>>,
 }
 
-/// No turn came within [`LOGIN_WAIT_MAX`].
+/// No permit came within [`LOGIN_WAIT_MAX`].
 #[derive(Clone, Copy, Debug)]
 pub struct Busy;
 
-impl Lane {
-    /// A lane with this many turns at once.
-    pub fn new(turns: usize) -> Self {
-        Self { turns: Arc::new(Semaphore::new(turns)), lines: Arc::default() }
+impl FairSemaphore {
+    /// A semaphore with this many permits at once.
+    pub fn new(permits: usize) -> Self {
+        Self { permits: Arc::new(Semaphore::new(permits)), lines: Arc::default() }
     }
 
-    /// Waits for a turn, which ends when it is dropped. Each part of `owner` takes turns within the
+    /// Waits for a permit, which is returned when it is dropped. Each part of `owner` takes turns within the
     /// part before it, as a user does within its account.
-    pub async fn turn(&self, clock: &Clock, owner: &[&str]) -> Result<OwnedSemaphorePermit, Busy> {
+    pub async fn acquire(
+        &self,
+        clock: &Clock,
+        owner: &[&str],
+    ) -> Result<OwnedSemaphorePermit, Busy> {
         let waiting = async {
             let mut first_in = Vec::new();
             for parts in (1..=owner.len()).rev() {
@@ -38,12 +42,12 @@ impl Lane {
                 let line = self.lines.get_or_insert_with(owner[..parts].join(" "), new);
                 first_in.push(line.acquire_owned().await);
             }
-            self.turns.clone().acquire_owned().await.ok()
+            self.permits.clone().acquire_owned().await.ok()
         };
         clock.timeout(LOGIN_WAIT_MAX, waiting).await.flatten().ok_or(Busy)
     }
 
-    /// Runs blocking work in its turn; `None` if it panics.
+    /// Runs blocking work with a permit; `None` if it panics.
     pub async fn run<T: Send + 'static>(
         &self,
         clock: &Clock,
@@ -51,10 +55,10 @@ impl Lane {
         owner: &[&str],
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<Option<T>, Busy> {
-        let turn = self.turn(clock, owner).await?;
+        let permit = self.acquire(clock, owner).await?;
         let work = move || {
-            // The work holds the turn itself, because its caller may stop waiting.
-            let _turn = turn;
+            // The work holds the permit itself, because its caller may stop waiting.
+            let _permit = permit;
             work()
         };
         Ok(tasks.blocking(work).await)
@@ -68,10 +72,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nobody_waits_for_ever() {
-        let (env, lane) = (Env::simulated(1), Lane::new(1));
-        let first = lane.turn(env.clock(), &["a"]).await;
-        assert!(first.is_ok() && lane.turn(env.clock(), &["a"]).await.is_err());
+        let (env, semaphore) = (Env::simulated(1), FairSemaphore::new(1));
+        let first = semaphore.acquire(env.clock(), &["a"]).await;
+        assert!(first.is_ok() && semaphore.acquire(env.clock(), &["a"]).await.is_err());
         drop(first);
-        assert!(lane.turn(env.clock(), &["a"]).await.is_ok());
+        assert!(semaphore.acquire(env.clock(), &["a"]).await.is_ok());
     }
 }

@@ -14,23 +14,23 @@ const BUSY_MIN: usize = 4;
 
 /// The groups whose entries wait.
 #[derive(Debug)]
-pub struct Courier {
+pub struct WriteBatcher {
     /// Counts the groups with entries in flight.
     busy: Arc<Tally>,
     waiting: Mutex<Vec<Arc<Group>>>,
 }
 
-impl Default for Courier {
+impl Default for WriteBatcher {
     fn default() -> Self {
         Self { busy: Arc::default(), waiting: Mutex::new(Rank::Leaf, Vec::new()) }
     }
 }
 
 impl Group {
-    /// To be called before a proposal. Has the courier send and write it, if that pays.
-    pub(super) fn call_courier(&self, state: &mut State) {
+    /// To be called before a proposal. Has the [`WriteBatcher`] send and write it, if that pays.
+    pub(super) fn join_write_batch(&self, state: &mut State) {
         let logs = &self.logs;
-        let busy = &logs.courier.busy;
+        let busy = &logs.write_batcher.busy;
         if !state.core.is_leader() {
             return;
         }
@@ -41,8 +41,8 @@ impl Group {
         else {
             return;
         };
-        (state.sending, state.awaits_courier) = (true, true);
-        let mut waiting = logs.courier.waiting.lock();
+        (state.sending, state.is_in_write_batch) = (true, true);
+        let mut waiting = logs.write_batcher.waiting.lock();
         waiting.push(group);
         let is_first = waiting.len() == 1;
         drop(waiting);
@@ -50,14 +50,14 @@ impl Group {
             let logs = logs.clone();
             self.ctx.tasks.spawn(async move {
                 tasks::yield_now().await;
-                logs.courier.deliver();
+                logs.write_batcher.flush();
             });
         }
     }
 }
 
-impl Courier {
-    fn deliver(&self) {
+impl WriteBatcher {
+    fn flush(&self) {
         let mut groups = std::mem::take(&mut *self.waiting.lock());
         let Some(first) = groups.first().cloned() else { return };
         let hub = &first.ctx.hub;
