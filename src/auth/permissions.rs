@@ -10,7 +10,7 @@ use super::grants::{self, Grants, is_grant};
 use super::subject_set::{QueueMatch, Star, SubjectSet};
 use super::users::{Permissions, ResponsePermission, SubjectPermission};
 use crate::base::long_step;
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::base::text::quote;
 use crate::model::api::ApiRequest;
 use crate::wire::mqtt::topic::{CARRIERS, Carried, carried, stored_will};
@@ -65,7 +65,7 @@ pub struct Checker {
     /// The permissions as configured.
     listed: Permissions,
     /// Its part of an account's budget, if it counts against one.
-    _charge: Option<Held>,
+    _charge: Option<Reservation>,
 }
 
 #[derive(Debug, Default)]
@@ -157,7 +157,7 @@ impl Checker {
     }
 
     /// Keeps `charge` for as long as the checker lives.
-    pub(crate) fn holding(self, charge: Option<Held>) -> Self {
+    pub(crate) fn holding(self, charge: Option<Reservation>) -> Self {
         Self { _charge: charge, ..self }
     }
 

@@ -12,9 +12,9 @@ pub struct Tally {
 
 impl Tally {
     /// Adds a holder without bytes.
-    pub fn hold(self: &Arc<Self>) -> Held {
+    pub fn reserve(self: &Arc<Self>) -> Reservation {
         self.holders.fetch_add(1, Ordering::Relaxed);
-        Held { tally: self.clone(), bytes: 0 }
+        Reservation { tally: self.clone(), bytes: 0 }
     }
 
     /// The number of holders.
@@ -30,12 +30,12 @@ impl Tally {
 
 /// One holder's part of a [`Tally`]; released on drop.
 #[derive(Debug)]
-pub struct Held {
+pub struct Reservation {
     tally: Arc<Tally>,
     bytes: usize,
 }
 
-impl Held {
+impl Reservation {
     /// Adds bytes. Returns those of all holders.
     pub fn grow(&mut self, bytes: usize) -> usize {
         self.bytes += bytes;
@@ -61,7 +61,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.tally.holders.fetch_sub(1, Ordering::Relaxed);
         self.set(0);
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn what_is_dropped_makes_room() {
         let tally = Arc::new(Tally::default());
-        let (mut one, mut other) = (tally.hold(), tally.hold());
+        let (mut one, mut other) = (tally.reserve(), tally.reserve());
         assert_eq!((one.grow(5), other.grow(7), tally.holders()), (5, 12, 2));
         other.set(2);
         drop(one);

@@ -15,11 +15,11 @@ use super::cache::{Cache, Scope};
 use super::delivery::{CONTROL, MEMBER, Note, OWN_SUBJECT, PREFIXED_REPLY};
 use super::endpoint::{Endpoint, flag};
 use super::format::{HAS_HEADERS, IN_SIDE, Message, Output};
-use super::holds::Holding;
 use super::hub::Hub;
 use super::kind::Kind;
 use super::matched::{Matched, Target, Verdict};
 use super::posts::{Dropped, Posts};
+use super::publish_pause::ActivePauses;
 use super::return_path::{answer_targets, redirected};
 use super::rounds::Round;
 use super::sub::Subscription;
@@ -227,7 +227,7 @@ impl Batch {
             cache: Cache::new(),
             rng: hub.rng(),
             round: hub.rounds.worker(),
-            read: hub.holds.reads.worker(),
+            read: hub.publish_pauses.reads.worker(),
             stamp: 1,
             messages: Vec::with_capacity(INPUT_PER_FLUSH / size_of::<Message>()),
             results: Vec::new(),
@@ -275,13 +275,13 @@ impl Batch {
     /// [is held up](Self::is_held_up), so that no later operation can skip the wait or add to it.
     /// If the server has holds, the reader must check each message against them.
     #[inline]
-    pub(crate) fn begin_read(&mut self, hub: &Hub) -> Option<Holding> {
+    pub(crate) fn begin_read(&mut self, hub: &Hub) -> Option<ActivePauses> {
         self.congestion = match hub.congested_link() {
             Some(_) => Congestion::Present,
             None => Congestion::Absent,
         };
         self.read.begin(0);
-        hub.holds.holding()
+        hub.publish_pauses.active()
     }
 
     /// Ends that read, after its flush.

@@ -42,7 +42,7 @@ pub struct Hub {
     /// Marks deliveries that worker threads have decided but not written yet.
     pub rounds: Rounds,
     /// The subjects whose publishers wait.
-    pub(super) holds: super::holds::Holds,
+    pub(super) publish_pauses: super::publish_pause::PublishPauses,
     /// Limits the tasks that use the disk.
     pub(super) disk_turns: DiskTurns,
     /// See [`reader_tasks`].
@@ -157,7 +157,7 @@ impl Hub {
             tasks,
             stats: ServerStats::default(),
             rounds: Rounds::default(),
-            holds: Default::default(),
+            publish_pauses: Default::default(),
             disk_turns: DiskTurns::new(DISK_TURNS.1),
             groups_in_memory: Arc::default(),
             no_stall: AtomicBool::new(false),

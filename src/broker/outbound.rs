@@ -702,7 +702,7 @@ impl Outbound {
     /// Takes no more output. Completes when everything queued is written, or at the write deadline.
     pub async fn finish(&self, flush: bool) {
         self.state.lock().closed = true;
-        let (mut held, pending) = (self.hub.closing_output.hold(), self.pending());
+        let (mut held, pending) = (self.hub.closing_output.reserve(), self.pending());
         held.set(pending);
         if flush && (pending <= SMALL_OUTPUT || held.of_others() < CLOSING_OUTPUT_MAX) {
             let clock = self.hub.env.clock();

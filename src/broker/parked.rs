@@ -15,7 +15,7 @@ use crate::base::disk::DiskUse;
 use crate::base::limits::{INPUT_PER_FLUSH, PARKED_AHEAD, PARKED_BYTES_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -54,7 +54,7 @@ struct Parcel {
     /// Its report waits for the receiver.
     trace: Option<(watch::Receiver<()>, Arc<Trace>)>,
     bytes: usize,
-    _held: Held,
+    _held: Reservation,
     /// Holds its connection back while the line is long.
     awaited: Option<AwaitsDisk>,
 }
@@ -76,7 +76,7 @@ impl Parcel {
         let Scope { account, from, maps, relayed, importers, .. } = by.scope;
         let len = arrivals.iter().flat_map(parts).map(<[u8]>::len).sum();
         let bytes = size_of::<Self>() + len + arrivals.len() * size_of::<(u32, [u32; 5])>();
-        let mut held = account.parked[usize::from(disk_use != DiskUse::Never)].hold();
+        let mut held = account.parked[usize::from(disk_use != DiskUse::Never)].reserve();
         if held.grow(bytes) - bytes >= PARKED_BYTES_MAX {
             return None;
         }

@@ -196,7 +196,7 @@ pub(super) fn discard(sessions: &Arc<Sessions>, name: Arc<str>) {
     if sessions.discards.holders() >= MQTT_DISCARDS_MAX {
         return sessions.api.request_only(DELETE, &[MESSAGES.0, &name], &());
     }
-    let (own, held) = (sessions.clone(), sessions.discards.hold());
+    let (own, held) = (sessions.clone(), sessions.discards.reserve());
     sessions.spawn(async move {
         let _held = held;
         let (api, names, mut was_missing) = (&own.api, [MESSAGES.0, &*name], false);

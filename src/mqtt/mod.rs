@@ -7,7 +7,7 @@
 //! extras.rs       the properties of messages, as headers
 //! will.rs         wills
 //! shared.rs       shared subscriptions
-//! holds.rs        publishers that wait for a new subscription
+//! subscribe_barrier.rs publishers that wait for a new subscription
 //! hand_over.rs    writes that wait for a new leader
 //! retained/       retained messages
 //! consumers.rs    the consumers of sessions
@@ -31,7 +31,7 @@
 //! live and then stored, and its ack waits for the stream's. The reader goes on when all messages
 //! of a read are stored.
 //!
-//! No message falls between a subscription and its consumer or its retained messages: `holds.rs`
+//! No message falls between a subscription and its consumer or its retained messages: `subscribe_barrier.rs`
 //! and `retained/backlog.rs` see to that.
 
 mod api;
@@ -41,7 +41,6 @@ mod delivery;
 mod extras;
 mod from_nats;
 mod hand_over;
-mod holds;
 mod importers;
 mod names;
 mod replicas;
@@ -49,6 +48,7 @@ mod retained;
 mod session;
 mod shared;
 mod streams;
+mod subscribe_barrier;
 mod user_streams;
 mod will;
 

@@ -288,7 +288,7 @@ impl Operator {
         let compile = || {
             // A template makes them of a short JWT, and each user may have other ones.
             let mut charge =
-                (tokens > LARGE_PERMISSION_TOKENS).then(|| account.permission_tokens.hold());
+                (tokens > LARGE_PERMISSION_TOKENS).then(|| account.permission_tokens.reserve());
             let max = ACCOUNT_PERMISSION_TOKENS_MAX;
             if charge.as_mut().is_some_and(|charge| charge.grow(tokens) > max) {
                 return Err(Refusal::Limit(format!(

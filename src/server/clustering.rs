@@ -14,7 +14,7 @@ use crate::config::options::Options;
 use crate::conn::leaf::{Leaf, Watcher};
 use crate::jetstream::JetStream;
 use crate::jetstream::assets::Accounts;
-use crate::jetstream::common::holder::Holder;
+use crate::jetstream::common::pause_notices::PauseNotices;
 use crate::jetstream::meta::{Cluster, HubLink, Setting};
 use crate::jetstream::plan::peers::Peer;
 use crate::wire::subject;
@@ -141,11 +141,11 @@ impl Server {
     }
 
     /// Takes the notices of leaders that hand over, from the first call on. That needs a system account.
-    pub(super) fn holder(&self) -> Option<&Arc<Holder>> {
+    pub(super) fn pause_notices(&self) -> Option<&Arc<PauseNotices>> {
         let (ctx, handle) = (&self.0.ctx, Handle(Arc::downgrade(&self.0)));
         let (system, account) = (ctx.accounts.system()?, move |name: &str| handle.get(name));
-        Some(self.0.holder.get_or_init(|| {
-            Holder::start((&ctx.hub, &self.0.tasks), (self.name(), system), Box::new(account))
+        Some(self.0.pause_notices.get_or_init(|| {
+            PauseNotices::start((&ctx.hub, &self.0.tasks), (self.name(), system), Box::new(account))
         }))
     }
 
@@ -194,7 +194,7 @@ impl Server {
             },
             hub,
             accounts: handle(),
-            holder: self.holder().ok_or(JetStreamError::NoSystemAccount)?.clone(),
+            pause_notices: self.pause_notices().ok_or(JetStreamError::NoSystemAccount)?.clone(),
             unique_tag: options.jetstream.unique_tag.clone(),
         };
         let jetstream = jetstream.clone();

@@ -77,7 +77,7 @@ use crate::base::tasks::TaskScope;
 use crate::config::options::Options;
 use crate::conn::Context;
 use crate::jetstream::JetStream;
-use crate::jetstream::common::holder::Holder;
+use crate::jetstream::common::pause_notices::PauseNotices;
 use crate::logging::Logger;
 use crate::monitor::Monitor;
 use crate::mqtt::Mqtt;
@@ -126,7 +126,7 @@ pub(crate) struct Inner {
     /// The system account's services, if the server has a system account.
     pub(crate) system: OnceLock<Arc<System>>,
     /// Set in a cluster with a system account.
-    pub(crate) holder: OnceLock<Arc<Holder>>,
+    pub(crate) pause_notices: OnceLock<Arc<PauseNotices>>,
     /// Tasks that renew the stapled OCSP responses.
     pub(crate) stapling: ocsp::Stapling,
     /// Lets one reload run at a time.

@@ -278,7 +278,7 @@ impl Server {
             unadjusted: Mutex::new(Rank::Leaf, Default::default()),
             store_lock: Mutex::new(Rank::Leaf, None),
             system: OnceLock::new(),
-            holder: OnceLock::new(),
+            pause_notices: OnceLock::new(),
             stapling: ocsp::stapling(),
             reloading: tokio::sync::Mutex::new(()),
             reloaded: Notify::new(),
@@ -367,7 +367,7 @@ impl Server {
         self.find_accounts_on_disk().await;
         self.start_system();
         if shares_jetstream(&options) {
-            self.holder();
+            self.pause_notices();
         }
         match self.start_jetstream(&options).await {
             Err(e) if e.is_no_room() => {

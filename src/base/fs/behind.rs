@@ -10,7 +10,7 @@
 
 use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing};
 use crate::base::lock::{Mutex, Rank};
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ struct Queue {
     /// A write leaves only once its file has it.
     writes: VecDeque<Arc<Write>>,
     bytes: usize,
-    budget: Option<Held>,
+    budget: Option<Reservation>,
     /// Whether the writer has been notified, and has not begun yet.
     is_notified: bool,
     failure: Option<(ErrorKind, String)>,
@@ -113,7 +113,7 @@ impl WriteBehind {
 
     /// Names the writer. `notify` runs before the write that it is about returns, and must see to it that
     /// [`WriteBehind::write_queued`] is called. The queued bytes count against `budget`.
-    pub fn set_writer(&self, budget: Held, notify: impl Fn(&Self) + Send + Sync + 'static) {
+    pub fn set_writer(&self, budget: Reservation, notify: impl Fn(&Self) + Send + Sync + 'static) {
         self.0.queue.lock().budget = Some(budget);
         self.0.notify.get_or_init(|| Box::new(notify));
     }

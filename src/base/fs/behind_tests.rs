@@ -5,7 +5,7 @@ use crate::base::tally::Tally;
 
 fn deferring(disk: Arc<dyn Fs>, budget: &Arc<Tally>) -> WriteBehind {
     let fs = WriteBehind::new(disk);
-    fs.set_writer(budget.hold(), |_| ());
+    fs.set_writer(budget.reserve(), |_| ());
     fs.defer(true);
     fs
 }

@@ -10,7 +10,7 @@ use crate::base::disk::{DiskUse, OVERDUE};
 use crate::base::limits::{
     CHAIN_DEEP, CHAIN_DEEP_MESSAGES, CHAIN_MAX, LONG_TURN_TIME, TURN_TIME, WAITING_CHAINS_BYTES,
 };
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::base::tasks;
 use crate::base::{Clock, Mono};
 use crate::broker::acknowledger::narrow;
@@ -41,14 +41,14 @@ struct Chain {
     congested: Option<Arc<Endpoint>>,
     turn: TurnTimer,
     /// What it counts against that account between its turns.
-    charge: Option<Held>,
+    charge: Option<Reservation>,
 }
 
 impl Chain {
     /// Charges the `rest` of the chain to the account, since it may outlive the connection that
     /// began it. Only a deep chain has messages left, and loses them if there is no room.
     fn charge(&mut self, rest: &mut Posts) {
-        self.charge = self.account.as_ref().map(|account| account.waiting_chains.hold());
+        self.charge = self.account.as_ref().map(|account| account.waiting_chains.reserve());
         let Some(charge) = &mut self.charge else { return };
         if charge.of_others() > WAITING_CHAINS_BYTES {
             rest.drop_messages(Dropped::Cycle);
@@ -216,7 +216,7 @@ impl Batch {
                 sent_after: now,
             };
             // Replication must go on, or the hand-over would not end.
-            let may_wait = *from != Kind::Internal && hub.holds.holding().is_some();
+            let may_wait = *from != Kind::Internal && hub.publish_pauses.active().is_some();
             let mut last: &[u8] = &[];
             for item in items {
                 let parts = item.parts(&posts.buffer);
@@ -231,7 +231,7 @@ impl Batch {
                     || parts.reply.is_empty() || parts.reply.starts_with(b"$JS.ACK.");
                 if may_wait
                     && is_sent_once()
-                    && hub.holds.defer(poster, (account, parts.to, *maps), keep)
+                    && hub.publish_pauses.defer(poster, (account, parts.to, *maps), keep)
                 {
                     continue;
                 }

@@ -615,7 +615,7 @@ impl Relay {
         measured: Arc<Measured>,
         mut report: Metric,
     ) {
-        let (relay, mut held) = (self.clone(), self.reports.hold());
+        let (relay, mut held) = (self.clone(), self.reports.reserve());
         held.set(json::compact(&report).len());
         self.hub.tasks.spawn_abortable(async move {
             let _held = held;
@@ -658,7 +658,7 @@ impl Relay {
             if forgiven.iter().any(|owed| owed.measured.is_some())
                 && relay.reports.bytes() < WAITING_REPORTS_MAX
             {
-                let (mut held, account) = (relay.reports.hold(), account.clone());
+                let (mut held, account) = (relay.reports.reserve(), account.clone());
                 held.set(forgiven.iter().map(Owed::bytes).sum());
                 // Publish from a task, since a delivery may be in progress on this thread.
                 self.hub.tasks.spawn(async move {

@@ -252,21 +252,22 @@ impl Session {
         };
         let Ok(finding) = until_closed(&who.endpoint, Box::pin(asking)).await else { return };
         let (hub, mut waiting) = (&who.hub, Some((request, finding)));
-        while let Some(holding) = Workspace::with(hub, |_, batch| {
-            let is_held = |(request, _): &(Request, _), by: crate::broker::holds::Holding| {
+        while let Some(pauses) = Workspace::with(hub, |_, batch| {
+            let is_held = |(request, _): &(Request, _),
+                           by: crate::broker::publish_pause::Holding| {
                 by.concerns(&who.account, &request.to)
             };
-            let holding = batch.begin_read(hub);
-            let holding = holding.filter(|by| waiting.as_ref().is_some_and(|it| is_held(it, *by)));
-            if let Some((request, finding)) = waiting.take_if(|_| holding.is_none()) {
+            let pauses = batch.begin_read(hub);
+            let pauses = pauses.filter(|by| waiting.as_ref().is_some_and(|it| is_held(it, *by)));
+            if let Some((request, finding)) = waiting.take_if(|_| pauses.is_none()) {
                 let by = &who.publisher(hub.env.clock().now());
                 who.conclude(state, Turn { batch, by, data: b"" }, request, finding);
                 batch.flush(by, b"");
             }
             batch.end_read();
-            holding
+            pauses
         }) {
-            holding.wait(hub).await;
+            pauses.wait(hub).await;
         }
     }
 

@@ -20,7 +20,7 @@ use crate::base::text::go_duration;
 use crate::broker::batch::Publisher;
 use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
-use crate::broker::holds::Holding;
+use crate::broker::publish_pause::ActivePauses;
 use crate::broker::rounds::UnderWay;
 use crate::broker::user_path::Beacon;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Kind, Workspace};
@@ -155,7 +155,7 @@ enum TurnEnd {
     /// JetStream must be asked before the last message can be judged.
     Question,
     /// The subject of the next message is held.
-    Held(Holding),
+    PublishPause(ActivePauses),
     /// Other threads still deliver to a subscription that the client ended.
     Leaving,
     /// The connection ends.
@@ -227,7 +227,7 @@ impl Session {
                 TurnEnd::Review => self.review(),
                 TurnEnd::NotConnect => Box::pin(self.connect_without_connect()).await,
                 TurnEnd::Question => Box::pin(self.ask()).await,
-                TurnEnd::Held(holding) => Box::pin(holding.wait(&self.who.hub)).await,
+                TurnEnd::PublishPause(pauses) => Box::pin(pauses.wait(&self.who.hub)).await,
                 TurnEnd::Leaving => Box::pin(self.leave()).await,
                 TurnEnd::Stall(target) => Box::pin(self.wait_for(&target)).await,
             }
@@ -287,8 +287,8 @@ impl Session {
     fn process(&mut self, data: &[u8], batch: &mut Batch) -> Done<TurnEnd> {
         let now = self.who.hub.env.clock().now();
         self.need = 0;
-        let holding = batch.begin_read(&self.who.hub);
-        let (used, turn) = self.operations(data, batch, now, holding);
+        let pauses = batch.begin_read(&self.who.hub);
+        let (used, turn) = self.operations(data, batch, now, pauses);
         self.state.has_begun |= used > 0;
         // Before the PONG, after which the client may look it up.
         if std::mem::take(&mut self.state.active) {
@@ -313,7 +313,7 @@ impl Session {
         data: &[u8],
         batch: &mut Batch,
         now: Mono,
-        holding: Option<Holding>,
+        pauses: Option<ActivePauses>,
     ) -> (usize, Option<TurnEnd>) {
         let (mut at, mut published, mut flushed) = (0, 0, 0);
         let throttle = self.who.client.throttle();
@@ -326,10 +326,10 @@ impl Session {
             }
             match parse(&data[at..], &self.state.limits) {
                 Step::Op(Op::Pub(p), len) => {
-                    if let Some(holding) = holding
-                        && holding.concerns(&self.who.account, p.subject)
+                    if let Some(pauses) = pauses
+                        && pauses.concerns(&self.who.account, p.subject)
                     {
-                        return (at, Some(TurnEnd::Held(holding)));
+                        return (at, Some(TurnEnd::PublishPause(pauses)));
                     }
                     if let Some(throttle) = &throttle
                         && !throttle.admits_to(p.subject, p.payload.len(), now)

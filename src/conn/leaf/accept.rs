@@ -83,7 +83,7 @@ impl Leaf {
         if tokens <= LARGE_PERMISSION_TOKENS {
             return Ok(());
         }
-        let mut held = account.leaf_denials.hold();
+        let mut held = account.leaf_denials.reserve();
         let (whose, max) = if tokens > CLAIMED_PERMISSION_TOKENS_MAX {
             ("this leaf node", CLAIMED_PERMISSION_TOKENS_MAX)
         } else if held.grow(tokens) > ACCOUNT_PERMISSION_TOKENS_MAX {

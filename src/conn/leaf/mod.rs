@@ -53,7 +53,7 @@ use crate::base::limits::CLUSTER_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::base::sorted::SortedSet;
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
 use crate::broker::interest::{Announcer, Interest, NO_CLUSTER, Wish};
@@ -117,7 +117,7 @@ struct Ctl {
     /// Whether the connection is included in its account's count.
     counted: bool,
     /// What the peer's `deny_imports` count against the account.
-    denials: Option<Held>,
+    denials: Option<Reservation>,
     /// The local interest announced to the peer; set once the handshake is complete.
     interest: Option<Arc<Interest>>,
     /// The mapping sources last announced to the peer.

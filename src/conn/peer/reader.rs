@@ -13,8 +13,8 @@ use crate::base::text::{quote, same};
 use crate::broker::batch::Publisher;
 use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
-use crate::broker::holds::Holding;
 use crate::broker::leaf_payload::PayloadLimit;
+use crate::broker::publish_pause::ActivePauses;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Kind, Subscription};
 use crate::conn::input::{Done, Input, await_link, poll_once};
 use crate::conn::throttle::Throttle;
@@ -72,7 +72,7 @@ enum TurnEnd {
     /// A rate limit does not let a leaf node's next message pass.
     Pause(Arc<Throttle>),
     /// The subject of a leaf node's next message is held.
-    Held(Holding),
+    PublishPause(ActivePauses),
 }
 
 /// The reader of a connection to another server.
@@ -193,8 +193,8 @@ impl Reader {
                 Ok(Some(TurnEnd::Wait(link))) => {
                     Box::pin(await_link(&connection.endpoint, &link, || false)).await
                 }
-                Ok(Some(TurnEnd::Held(holding))) => {
-                    Box::pin(holding.wait(&connection.ctx.hub)).await
+                Ok(Some(TurnEnd::PublishPause(pauses))) => {
+                    Box::pin(pauses.wait(&connection.ctx.hub)).await
                 }
                 Ok(Some(TurnEnd::Disk)) => connection.follow_disk().await,
                 Ok(Some(TurnEnd::Event(event))) => return event,
@@ -293,7 +293,7 @@ impl Read<'_> {
         };
         let mut pause = None;
         let may_pause = self.source.from.is_leaf_link();
-        let holding = may_pause.then(|| self.batch.begin_read(&connection.ctx.hub)).flatten();
+        let pauses = may_pause.then(|| self.batch.begin_read(&connection.ctx.hub)).flatten();
         let max_line = connection.ctx.hub.peer_line_max();
         // No operation up to this length can break a limit.
         let short = rules.max_payload.map_or(max_line, |limit| limit.max.min(max_line));
@@ -319,11 +319,11 @@ impl Read<'_> {
                 event = self.check_length(len, &rules, max_line).err().map(Event::Close);
             }
             let (Some(op), None) = (op, &event) else { break };
-            if let Some(holding) = holding
+            if let Some(pauses) = pauses
                 && let Op::Message(message) = &op
-                && holding.concerns(&self.source.account, message.subject)
+                && pauses.concerns(&self.source.account, message.subject)
             {
-                pause = Some(TurnEnd::Held(holding));
+                pause = Some(TurnEnd::PublishPause(pauses));
                 break;
             }
             if let Some(throttle) = &throttle

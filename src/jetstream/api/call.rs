@@ -8,7 +8,7 @@ use crate::base::json::{self, Decoder};
 use crate::jetstream::common::request::{CededTerm, Request};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::{Answer, PREFIX};
-use crate::jetstream::consumer::Hold;
+use crate::jetstream::consumer::DeliveryPause;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::AdvisoryClient;
 use crate::jetstream::stream::JsAccount;
@@ -72,7 +72,7 @@ pub struct Call<'a> {
     /// The response is deferred until a proposal commits.
     is_late: Cell<bool>,
     /// Keeps a consumer from delivering before the response is sent.
-    pub(super) hold: Cell<Option<Hold>>,
+    pub(super) delivery_pause: Cell<Option<DeliveryPause>>,
 }
 
 /// The rest of a handler that has waited.
@@ -97,7 +97,7 @@ impl<'a> Call<'a> {
             after: RefCell::default(),
             skips_error_count: Cell::default(),
             is_late: Cell::default(),
-            hold: Cell::default(),
+            delivery_pause: Cell::default(),
         }
     }
 }

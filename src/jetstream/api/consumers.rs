@@ -171,7 +171,7 @@ fn create_here(call: &Call<'_>, request: CreateConsumerRequest, is_confirmed: bo
     }
     let old = stream.consumer(consumer_config::name(&config)).map(|consumer| consumer.config());
     let created = stream.create_consumer(config, action, pedantic);
-    let (consumer, hold) = created.map_err(|error| {
+    let (consumer, delivery_pause) = created.map_err(|error| {
         if error.err_code != errors::consumer_store_failed("").err_code {
             return error;
         }
@@ -182,7 +182,7 @@ fn create_here(call: &Call<'_>, request: CreateConsumerRequest, is_confirmed: bo
         ));
         errors::consumer_create("error creating store for consumer")
     })?;
-    call.hold.set(hold);
+    call.delivery_pause.set(delivery_pause);
     if let Ok(old) = old {
         log_change(call, &stream_name, &old, Some(&consumer.config()));
     }
@@ -352,7 +352,7 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
     let request: ResetRequest = call.body()?;
     let stream = call.account.stream(&call.name(2))?;
     let consumer = stream.consumer(&call.name(3))?;
-    call.hold.set(Some(consumer.hold()));
+    call.delivery_pause.set(Some(consumer.pause_deliveries()));
     let own = consumer.clone();
     // A position in an earlier stream would skip messages of this one, which retention may then remove.
     let seq = if expects_other_stream(call, &stream.identity()) { 0 } else { request.seq };

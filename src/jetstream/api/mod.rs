@@ -118,14 +118,14 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     }
     let (lane, route) = (ApiLane::of(subject), Route::of(subject));
     let names = ApiRequest::ConsumerInfo.names_in(subject);
-    let hold = names
-        .and_then(|names| consumer::hold_for_info(account, names))
-        .map(|hold| Arc::new(hold) as Guard);
+    let delivery_pause = names
+        .and_then(|names| consumer::pause_for_info(account, names))
+        .map(|delivery_pause| Arc::new(delivery_pause) as Guard);
     let now = account.ctx.hub.env.clock().now();
     if lane == ApiLane::Change && account.ctx.is_clustered() {
         account.ctx.latencies.arrivals.note(&request.reply, now);
     }
-    let request = Request { hold, queued: Some(now), ..request };
+    let request = Request { delivery_pause, queued: Some(now), ..request };
     // Waking a worker costs more than all else that a silent server does for a read.
     if let Some(route) = route.filter(|route| lane == ApiLane::Info || route.kind == MSG_GET)
         && let Some(cluster) = cluster::ClusterApi::of(&account.ctx)
@@ -372,11 +372,15 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
             false => response::post(account, &asked, &text, posts),
         }
         if !account.ctx.log.is_released(position) {
-            let (task, _holds) = (
+            let (task, _delivery_pauses) = (
                 Mutex::new(Rank::Leaf, call.after.take()),
-                (call.hold.take(), request.hold.clone()),
+                (call.delivery_pause.take(), request.delivery_pause.clone()),
             );
-            posts.later(Arc::new(Answered { account: Arc::clone(account), task, _holds }));
+            posts.later(Arc::new(Answered {
+                account: Arc::clone(account),
+                task,
+                _delivery_pauses,
+            }));
             account.send_after_sync(position, posts.split_off(mark), Default::default());
         }
     });
@@ -400,7 +404,7 @@ struct Answered {
     /// See [`Call::afterwards`].
     task: Mutex<Option<BoxFuture>>,
     /// A consumer delivers only after the answer.
-    _holds: (Option<consumer::Hold>, Option<Guard>),
+    _delivery_pauses: (Option<consumer::DeliveryPause>, Option<Guard>),
 }
 
 impl Work for Answered {

@@ -45,7 +45,7 @@ pub(super) async fn finish(
         if let Some(rest) = in_time {
             return Some(rest(call));
         }
-        let mut held = account.requests.overdue.hold();
+        let mut held = account.requests.overdue.reserve();
         if held.grow(bytes + call.request.len()) <= OVERDUE_BYTES_MAX {
             let (owner, request, role) = (account.clone(), call.request.clone(), call.role);
             call.account.ctx.tasks.spawn_blocking_task(async move {

@@ -22,8 +22,8 @@ impl Call<'_> {
         let ticket = ticket.ok_or(errors::STREAM_TOO_MANY_REQUESTS)?;
         let (value, confirmed) = ask()?;
         let Some(confirmed) = confirmed else { return then(self, value) };
-        let (account, request, hold) =
-            (self.account.clone(), self.request.clone(), self.hold.take());
+        let (account, request, delivery_pause) =
+            (self.account.clone(), self.request.clone(), self.delivery_pause.take());
         self.account.ctx.tasks.spawn_abortable(async move {
             let confirmed = account.ctx.hub.env.clock().timeout(TIMEOUT, confirmed).await;
             let owner = account.clone();
@@ -35,7 +35,7 @@ impl Call<'_> {
                     _ => Err(errors::CLUSTER_NOT_AVAIL),
                 };
                 deliver(&call, kind, answer);
-                drop(hold);
+                drop(delivery_pause);
             };
             resume(&account, answer).await;
         });

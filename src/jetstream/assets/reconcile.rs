@@ -622,11 +622,11 @@ impl Assets {
             return Ok(());
         }
         let config = assignment.named_config();
-        let (consumer, _hold) = match stream.consumer(name) {
+        let (consumer, _delivery_pause) = match stream.consumer(name) {
             Ok(consumer) if *consumer.config() == config => (consumer, None),
-            Ok(consumer) => (consumer.clone(), consumer.update_held(config)?),
+            Ok(consumer) => (consumer.clone(), consumer.update_paused(config)?),
             Err(_) => {
-                let (consumer, hold) = stream.add_consumer(config, assignment.created)?;
+                let (consumer, delivery_pause) = stream.add_consumer(config, assignment.created)?;
                 // Its start must be durable before the answer. With a group, its election sees to that.
                 if !assignment.group.is_replicated() && before.is_some() && !consumer.is_volatile()
                 {
@@ -635,7 +635,7 @@ impl Assets {
                         .sync(stream.account.upgrade().map_or(0, |it| it.logged()))
                         .map_err(errors::consumer_store_failed)?;
                 }
-                (consumer, Some(hold))
+                (consumer, Some(delivery_pause))
             }
         };
         note();

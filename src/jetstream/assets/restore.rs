@@ -3,7 +3,7 @@
 use super::open;
 use crate::base::json;
 use crate::base::limits::{MAX_RESTORED_CONFIG_BYTES, MAX_RESTORED_CONSUMER_BYTES};
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
@@ -48,16 +48,16 @@ pub enum Failure {
 /// What restored consumers will add to a cluster's table of assignments.
 pub struct Unassigned {
     /// Their configurations as JSON.
-    configs: Held,
+    configs: Reservation,
     /// Their states, and the rest of their assignments.
-    states: Held,
+    states: Reservation,
 }
 
 impl Unassigned {
     pub fn of(account: &JsAccount) -> Self {
         Self {
-            configs: account.counts.restored.hold(),
-            states: account.counts.restored_states.hold(),
+            configs: account.counts.restored.reserve(),
+            states: account.counts.restored_states.reserve(),
         }
     }
 }
@@ -70,7 +70,7 @@ struct RestoreAdmission<'a> {
     consumers: Vec<(String, Arc<ConsumerConfig>)>,
     unassigned: &'a mut Unassigned,
     overhead: Charge,
-    filters: Held,
+    filters: Reservation,
 }
 
 impl Admission for RestoreAdmission<'_> {
@@ -190,7 +190,7 @@ pub fn restore_stream(
         consumers: Vec::new(),
         unassigned,
         overhead: account.overhead.charge(Kind::Restores),
-        filters: account.counts.restored_filters.hold(),
+        filters: account.counts.restored_filters.reserve(),
     };
     restore::restore(place, &info, &mut admission, now_ns, input).map_err(|e| {
         match account.stream(&config.name) {

@@ -97,7 +97,7 @@ impl Assets {
             let mut ended = restore.run().await;
             let last_seq = ended.stream.as_ref().map(|stream| stream.state().last_seq);
             let changes = assets.end_restore(&account, Arc::new(done), ended.stream.clone());
-            let assigning = account.counts.assigning.hold();
+            let assigning = account.counts.assigning.reserve();
             assets.forward_in_steps(&account, changes.clone()).await;
             let repeated = assets.clone().repeat_end(account.clone(), changes.clone());
             assets.ctx.tasks.spawn_abortable(async move {

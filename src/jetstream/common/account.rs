@@ -173,7 +173,7 @@ impl AccountContext {
         if posts.is_empty() {
             return;
         }
-        let mut held = self.counts.parked.hold();
+        let mut held = self.counts.parked.reserve();
         held.set(posts.bytes() + PARKED_OVERHEAD);
         let (sender, by) = (Sender::Account(self.account.id.into()), self.endpoint().clone());
         self.ctx.send_after_sync(Output {

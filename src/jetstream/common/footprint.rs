@@ -7,7 +7,7 @@ use crate::base::Mono;
 use crate::base::limits::PROCESS_MEMORY;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
-use crate::base::tally::{Held, Tally};
+use crate::base::tally::{Reservation, Tally};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Notify;
@@ -27,7 +27,7 @@ pub struct MemoryBudget {
 /// One part of a [`MemoryBudget`]; released on drop.
 #[derive(Debug)]
 pub(crate) struct Footprint {
-    held: Held,
+    held: Reservation,
     budget: Arc<MemoryBudget>,
 }
 
@@ -51,7 +51,7 @@ impl MemoryBudget {
 
     /// Adds a part without bytes.
     pub(crate) fn part(self: &Arc<Self>) -> Footprint {
-        Footprint { held: self.taken.hold(), budget: self.clone() }
+        Footprint { held: self.taken.reserve(), budget: self.clone() }
     }
 
     /// Bytes that new messages may take. The rest of a small container would not hold the process

@@ -18,7 +18,7 @@ use crate::base::histogram::Underway;
 use crate::base::host::cache_id;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::Sort as _;
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::broker::{Endpoint, Posts, service};
 use crate::raft::log::Layout;
 use crate::store::file::files::FileError;
@@ -92,7 +92,7 @@ pub struct Output {
     /// When the messages arrived that it acknowledges.
     pub acks: Underway,
     /// Its part in a budget.
-    pub held: Option<Held>,
+    pub held: Option<Reservation>,
     /// The files that must have taken their writes. It is dropped if they have not.
     pub files: Option<WriteBehind>,
 }

@@ -9,7 +9,7 @@
 //! | [`errors`] | the errors of the API |
 //! | [`events`] | advisories under `$JS.EVENT.` |
 //! | [`footprint`] | what streams in memory really take |
-//! | [`holder`] | publishers wait while a leader hands over |
+//! | [`pause_notices`] | publishers wait while a leader hands over |
 //! | [`kept_reply`] | reply subjects that wait for their answer |
 //! | [`latencies`] | how long acks, syncs, commits and requests take |
 //! | [`log`] | the server's log: its syncs, and the output that waits for them |
@@ -32,12 +32,12 @@ pub mod erasures;
 pub mod errors;
 pub mod events;
 pub mod footprint;
-pub mod holder;
 pub mod kept_reply;
 pub mod latencies;
 pub mod log;
 pub mod metadata;
 pub mod overhead;
+pub mod pause_notices;
 pub mod policy;
 pub mod questions;
 pub mod refusals;

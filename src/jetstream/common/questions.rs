@@ -5,7 +5,7 @@
 
 use crate::base::limits::{QUESTION_THREADS_MAX, QUESTIONS_MAX};
 use crate::base::queue::Queue;
-use crate::base::tally::{Held, Tally};
+use crate::base::tally::{Reservation, Tally};
 use crate::jetstream::context::Context;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct Questions {
 #[derive(Debug)]
 pub struct Question {
     questions: Questions,
-    _open: Held,
+    _open: Reservation,
 }
 
 impl Questions {
@@ -38,7 +38,7 @@ impl Questions {
     /// Runs `answer`, which may block. If too many questions are open, this one gets no answer.
     pub fn take(&self, answer: impl FnOnce(Question) + Send + 'static) {
         if self.open.holders() < QUESTIONS_MAX {
-            let question = Question { questions: self.clone(), _open: self.open.hold() };
+            let question = Question { questions: self.clone(), _open: self.open.reserve() };
             self.queue(Box::new(move || answer(question)));
         }
     }

@@ -57,7 +57,7 @@ pub struct Request {
     /// This server had ignored it, until another one reminded it.
     pub is_recalled: bool,
     /// Keeps a consumer from beginning to deliver while the request waits.
-    pub hold: Option<Guard>,
+    pub delivery_pause: Option<Guard>,
     /// When it entered its lane.
     pub queued: Option<Mono>,
     /// See [`Publisher::sent_after`].
@@ -105,7 +105,7 @@ impl Request {
             stream_created: None,
             ceded: None,
             is_recalled: false,
-            hold: None,
+            delivery_pause: None,
             queued: None,
             sent_after: by.sent_after,
         }

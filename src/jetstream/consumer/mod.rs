@@ -7,7 +7,7 @@
 //! | `core/` | the state machine, without clock, disk and network |
 //! | `turn.rs` | which thread delivers, and for how long |
 //! | `invariants.rs` | halting after a failed assertion |
-//! | `hold.rs` | no deliveries before a client has its answer |
+//! | `delivery_pause.rs` | no deliveries before a client has its answer |
 //! | `reset.rs` | restarting delivery at another sequence |
 //! | `outlet.rs` | sending messages and statuses to clients |
 //! | `arrivals.rs` | pull requests, acknowledgements, answers to flow control |
@@ -30,9 +30,9 @@
 
 mod arrivals;
 mod core;
+mod delivery_pause;
 mod events;
 mod figures;
-mod hold;
 mod inbox;
 mod info;
 mod invariants;
@@ -49,8 +49,8 @@ mod turn;
 
 pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
 pub(in crate::jetstream) use arrivals::{line_of, stream_of};
+pub use delivery_pause::{DeliveryPause, pause_for_info};
 pub use figures::Figures;
-pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerExtInfo, ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub(in crate::jetstream) use keep::is_folder_of_another;
 pub use of_stream::StreamExt;
@@ -60,7 +60,7 @@ pub(in crate::jetstream) use {self::core::LETTER_PREFIX, revived::revived_header
 use crate::base::Mono;
 use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::broker::{Account, Endpoint, Posts, service};
 use crate::jetstream::common::kept_reply::KeptReply;
 use crate::jetstream::common::overhead::Charge;
@@ -102,8 +102,8 @@ pub struct Consumer {
     /// The broker endpoint that publishes the consumer's messages.
     endpoint: Arc<Endpoint>,
     steps: Steps,
-    /// The number of [`Hold`]s.
-    holds: AtomicU32,
+    /// The number of [`DeliveryPause`]s.
+    delivery_pauses: AtomicU32,
     /// The server chose the name.
     is_nameless: AtomicBool,
     /// See [`Consumer::is_aborted`].
@@ -141,7 +141,7 @@ struct State {
     /// Pull requests that the core has not seen yet.
     requests: Vec<self::core::Request>,
     /// What its filters count against the account; `None` if they are few.
-    filter_tokens: Option<Box<Held>>,
+    filter_tokens: Option<Box<Reservation>>,
     /// The same for its pending messages.
     pending_held: Option<Box<Charge>>,
     /// Watches for interest in the deliver subject.
@@ -285,7 +285,7 @@ impl Consumer {
             config: ArcSwap::new(config.clone()),
             endpoint: account.endpoint().clone(),
             steps: Steps::new(me, disk_use),
-            holds: AtomicU32::new(0),
+            delivery_pauses: AtomicU32::new(0),
             is_nameless: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
             state: Mutex::new(Rank::Consumer, state),
@@ -380,10 +380,13 @@ impl Consumer {
     ///
     /// # Errors
     /// On an I/O error.
-    pub fn update_held(self: &Arc<Self>, config: ConsumerConfig) -> Result<Option<Hold>, ApiError> {
+    pub fn update_paused(
+        self: &Arc<Self>,
+        config: ConsumerConfig,
+    ) -> Result<Option<DeliveryPause>, ApiError> {
         let is_moved = config.sourcing || config.deliver_subject != self.config().deliver_subject;
-        let hold = is_moved.then(|| self.hold());
-        self.update(config).map(|()| hold)
+        let delivery_pause = is_moved.then(|| self.pause_deliveries());
+        self.update(config).map(|()| delivery_pause)
     }
 
     /// Adapts to a change of the stream's retention policy.
@@ -554,10 +557,10 @@ fn fresh_core(
 }
 
 /// Counts a consumer's filters against its account.
-fn hold_filters(account: &JsAccount, config: &ConsumerConfig) -> Option<Box<Held>> {
+fn hold_filters(account: &JsAccount, config: &ConsumerConfig) -> Option<Box<Reservation>> {
     let tokens = bounds::filter_tokens(config);
     (tokens > 0).then(|| {
-        let mut held = account.counts.filters.hold();
+        let mut held = account.counts.filters.reserve();
         held.set(tokens);
         Box::new(held)
     })

@@ -1,6 +1,6 @@
 //! Finds, creates and updates the consumers of a stream.
 
-use super::{Consumer, Hold};
+use super::{Consumer, DeliveryPause};
 use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
@@ -36,7 +36,7 @@ pub trait StreamExt {
         config: ConsumerConfig,
         action: ConsumerAction,
         pedantic: bool,
-    ) -> Result<(Arc<Consumer>, Option<Hold>), ApiError>;
+    ) -> Result<(Arc<Consumer>, Option<DeliveryPause>), ApiError>;
 
     /// Checks the consumers that came out of an archive, and holds them to the limits. Blocks.
     ///
@@ -52,7 +52,7 @@ pub trait StreamExt {
         self: &Arc<Self>,
         config: ConsumerConfig,
         created: Time,
-    ) -> Result<(Arc<Consumer>, Hold), ApiError>;
+    ) -> Result<(Arc<Consumer>, DeliveryPause), ApiError>;
 
     /// Opens the consumers that are in the stream's folder. Blocks.
     fn recover_consumers(self: &Arc<Self>);
@@ -83,7 +83,7 @@ impl StreamExt for Stream {
         config: ConsumerConfig,
         action: ConsumerAction,
         pedantic: bool,
-    ) -> Result<(Arc<Consumer>, Option<Hold>), ApiError> {
+    ) -> Result<(Arc<Consumer>, Option<DeliveryPause>), ApiError> {
         let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
         let (stream, limits) = (self.config(), account.limits.load());
         let options = self.ctx.options.load();
@@ -107,7 +107,7 @@ impl StreamExt for Stream {
                 if is_nameless {
                     config.name = self.free_name();
                 }
-                let (consumer, hold) =
+                let (consumer, delivery_pause) =
                     self.add_consumer(config, Time::from_unix_ns(self.ctx.now_ns()))?;
                 consumer.set_nameless(is_nameless);
                 if let Some(node) = account.node() {
@@ -115,16 +115,16 @@ impl StreamExt for Stream {
                 }
                 self.publish_consumer_advisory(&consumer.name, Action::Create);
                 consumer.publish_initial_pause();
-                Ok((consumer, Some(hold)))
+                Ok((consumer, Some(delivery_pause)))
             }
             Plan::Change(name, config) => {
                 let consumer = self.consumer(&name)?;
                 let others = tokens.saturating_sub(filter_tokens(&consumer.config()));
                 check_filter_tokens(tokens, others + filter_tokens(&config))?;
-                let hold = consumer.update_held(config)?;
+                let delivery_pause = consumer.update_paused(config)?;
                 consumer.set_nameless(false);
                 consumer.restart_for_source()?;
-                Ok((consumer, hold))
+                Ok((consumer, delivery_pause))
             }
         }
     }
@@ -153,12 +153,12 @@ impl StreamExt for Stream {
         self: &Arc<Self>,
         config: ConsumerConfig,
         created: Time,
-    ) -> Result<(Arc<Consumer>, Hold), ApiError> {
+    ) -> Result<(Arc<Consumer>, DeliveryPause), ApiError> {
         let consumer = Consumer::create(self, config, created)?;
-        let hold = consumer.hold();
+        let delivery_pause = consumer.pause_deliveries();
         self.attach(consumer.clone(), consumer.is_volatile());
         consumer.start();
-        Ok((consumer, hold))
+        Ok((consumer, delivery_pause))
     }
 
     fn recover_consumers(self: &Arc<Self>) {

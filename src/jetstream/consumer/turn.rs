@@ -88,7 +88,7 @@ impl Work for Consumer {
             state.again = true;
             return;
         }
-        if !state.closed && !state.is_follower && !self.is_held() {
+        if !state.closed && !state.is_follower && !self.is_delivery_paused() {
             self.checked(&mut state, posts, |state, posts| self.turn(state, posts));
         }
     }

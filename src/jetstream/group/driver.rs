@@ -341,7 +341,7 @@ pub(in crate::jetstream) trait Replicated:
             _ if self.lifecycle.is_damaged() => self.follow(asset, has_other_leader),
             Some(term) => {
                 self.lead(asset, term, &mut role);
-                group.end_holds();
+                group.end_pauses();
             }
             // What waits for the first election of a new group goes on waiting.
             None if is_elected && !self.leads() => {}

@@ -196,7 +196,7 @@ impl HandOver {
         }
         self.transfer();
         self.await_successor(|| group.leader().is_some() && !group.holds_requests()).await;
-        self.end_holds_for_successor().await;
+        self.end_pauses_for_successor().await;
         group.state.lock().hand_over.take_if(|requested| requested.term == self.term);
     }
 

@@ -18,7 +18,7 @@
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
 //! | `hand_over.rs` | a planned change of the leader |
-//! | `holds.rs` | publishers wait meanwhile |
+//! | `publish_pauses.rs` | publishers wait meanwhile |
 //! | `beats.rs` | one message to each server, for the heartbeats of all quiet groups |
 //! | `pulses.rs` | noticing that a leader's server is gone |
 //! | `balance.rs` | moving leaders off a cut link, and spreading them |
@@ -61,7 +61,6 @@ mod driver;
 mod durability;
 pub mod extensions;
 mod hand_over;
-mod holds;
 pub mod info;
 mod input;
 mod invariants;
@@ -72,6 +71,7 @@ mod meta_view;
 pub mod node;
 mod open;
 mod owner;
+mod publish_pauses;
 mod pulses;
 mod read_index;
 mod reads;
@@ -107,7 +107,7 @@ use crate::base::changes::Changes;
 use crate::base::disk::DiskUse;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::common::footprint::Footprint;
 use crate::jetstream::common::overhead::Charge;
@@ -169,7 +169,7 @@ pub struct Group {
     /// See [`GroupSetup::is_upkeep`].
     is_upkeep: Option<fn(&[u8]) -> bool>,
     /// Counts it among the server's groups in memory, if it is one.
-    _in_memory: Option<Held>,
+    _in_memory: Option<Reservation>,
     state: Mutex<State>,
     last_health: Mutex<Option<Health>>,
     /// See [`Group::is_progressing`]; `None` if an earlier process was assigned this member.
@@ -217,7 +217,7 @@ struct State {
     /// The write batcher will have the unsaved entries written.
     is_in_write_batch: bool,
     /// Counts it among the groups with proposals in flight.
-    in_flight: Option<Held>,
+    in_flight: Option<Reservation>,
     /// The last ack to the leader: when, where and what.
     last_ack: Option<(Mono, Bytes, AppendEntryResponse)>,
     events: EventQueue,
@@ -328,7 +328,7 @@ impl Group {
             dispatcher: EventDispatcher::new(me, disk_use),
             disk_use,
             is_upkeep: setup.is_upkeep,
-            _in_memory: (disk_use < DiskUse::Usual).then(|| ctx.hub.groups_in_memory.hold()),
+            _in_memory: (disk_use < DiskUse::Usual).then(|| ctx.hub.groups_in_memory.reserve()),
             mailbox: Mailbox::default(),
             state: Mutex::new(
                 Rank::Group,

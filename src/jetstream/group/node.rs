@@ -8,7 +8,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::SortedMap;
 use crate::broker::{Account, Endpoint, Hears, Post, Posts, Requester, Subscription, service};
 use crate::jetstream::common::account::AccountContext;
-use crate::jetstream::common::holder::Holder;
+use crate::jetstream::common::pause_notices::PauseNotices;
 use crate::jetstream::context::Context;
 use crate::jetstream::events;
 use crate::jetstream::plan::desired::Stamp;
@@ -40,7 +40,7 @@ pub struct Node {
     pub(super) requester: Arc<Requester>,
     pub(super) read_rounds: Rounds,
     /// The holds on this server.
-    pub holder: Arc<Holder>,
+    pub pause_notices: Arc<PauseNotices>,
     pub(super) pulses: Mutex<Pulses>,
     /// Its part in balancing leaders.
     pub balance: Balance,
@@ -60,7 +60,7 @@ impl Node {
         ctx: &Arc<Context>,
         own: Peer,
         has_gateways: bool,
-        holder: Arc<Holder>,
+        pause_notices: Arc<PauseNotices>,
     ) -> Arc<Self> {
         Arc::new(Self {
             ctx: ctx.clone(),
@@ -71,7 +71,7 @@ impl Node {
             shared_logs: OnceLock::new(),
             requester: Requester::new(&ctx.hub, Hears::Servers),
             read_rounds: Rounds::default(),
-            holder,
+            pause_notices,
             pulses: Mutex::new(Rank::Leaf, Pulses::default()),
             balance: Balance::new(has_gateways),
             migrations: Mutex::new(Rank::Leaf, SortedMap::new()),

@@ -34,8 +34,8 @@ impl Group {
         if !state.core.is_leader() {
             return;
         }
-        state.in_flight.get_or_insert_with(|| busy.hold());
-        let pays = busy.holders() >= BUSY_MIN || self.ctx.hub.env.buggify("courier");
+        state.in_flight.get_or_insert_with(|| busy.reserve());
+        let pays = busy.holders() >= BUSY_MIN || self.ctx.hub.env.buggify("write batch");
         let Some(group) =
             (pays && !state.sending).then(|| self.dispatcher.group().upgrade()).flatten()
         else {

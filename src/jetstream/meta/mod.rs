@@ -35,7 +35,7 @@ use crate::broker::fence::Fence;
 use crate::broker::{Arrival, Endpoint, Posts, Service, service};
 use crate::jetstream::assets::accounts::EnabledAccounts;
 use crate::jetstream::assets::{Accounts, Assets, CONFIRMATION_TIMEOUT, ELECTION_GRACE, TICK};
-use crate::jetstream::common::holder::Holder;
+use crate::jetstream::common::pause_notices::PauseNotices;
 use crate::jetstream::common::subjects::{
     CONSUMER_RECONCILE, CONSUMER_RESULT, META, META_INDEX, STREAM_RECONCILE, STREAM_RESULT,
 };
@@ -74,7 +74,7 @@ pub struct Setting {
     /// The server's accounts.
     pub accounts: Box<dyn Accounts>,
     /// Has this server's publishers wait during hand-overs.
-    pub holder: Arc<Holder>,
+    pub pause_notices: Arc<PauseNotices>,
     /// A tag prefix. The servers of a stream must have distinct tags with this prefix.
     pub unique_tag: String,
 }
@@ -106,8 +106,9 @@ pub struct Cluster {
 impl Cluster {
     /// A member that has yet to [`Cluster::start`].
     pub fn new(enabled: &Arc<EnabledAccounts>, setting: Setting) -> Arc<Self> {
-        let Setting { own, expected, has_gateways, hub, accounts, holder, unique_tag } = setting;
-        let (ctx, node) = (&enabled.ctx, Node::new(&enabled.ctx, own, has_gateways, holder));
+        let Setting { own, expected, has_gateways, hub, accounts, pause_notices, unique_tag } =
+            setting;
+        let (ctx, node) = (&enabled.ctx, Node::new(&enabled.ctx, own, has_gateways, pause_notices));
         Arc::new_cyclic(|me: &Weak<Self>| Self {
             ctx: ctx.clone(),
             assets: Assets::new(&node, enabled, accounts),

@@ -24,7 +24,7 @@ pub fn write(assets: &Assets, text: &mut Text) {
     text.counter(
         "nats_raft_hold_timeouts_total",
         help,
-        cluster.node.holder.timed_out.load(Relaxed),
+        cluster.node.pause_notices.timed_out.load(Relaxed),
     );
     let help = "Time from a leader's append of an entry to its commit.";
     let commits = [(Labels::default(), &ctx.latencies.commit)];

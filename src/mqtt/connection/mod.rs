@@ -45,7 +45,7 @@ use crate::base::net::Stream;
 use crate::base::small_map::SmallMap;
 use crate::base::tasks;
 use crate::broker::endpoint::flag;
-use crate::broker::holds::Holding;
+use crate::broker::publish_pause::ActivePauses;
 use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace};
 use crate::conn::client::handshake::{self, Opened, Stay};
 use crate::conn::client::{Client, Identified};
@@ -145,7 +145,7 @@ enum TurnEnd {
     /// A rate limit does not let the next message pass.
     Pause,
     /// The subject of the next message is held.
-    Held(Holding),
+    PublishPause(ActivePauses),
     /// The connection ends.
     End(Ended),
 }
@@ -283,8 +283,8 @@ impl Connection {
                     Box::pin(self.inner.wait_for(&target)).await;
                     Ok(())
                 }
-                TurnEnd::Held(holding) => {
-                    Box::pin(holding.wait(&self.inner.who.hub)).await;
+                TurnEnd::PublishPause(pauses) => {
+                    Box::pin(pauses.wait(&self.inner.who.hub)).await;
                     Ok(())
                 }
                 TurnEnd::End(ended) => Err(ended),
@@ -388,7 +388,7 @@ impl Connection {
     /// duplicate window. So its release must end right after it.
     fn is_held(&self) -> bool {
         let has_hold = |link: &Link| {
-            link.sessions.holds.has(self.client.endpoint.id)
+            link.sessions.subscribe_barrier.has(self.client.endpoint.id)
                 || self.awaits_leader(link)
                 || self.unconfirmed.as_ref().is_some_and(|all| all.has_release())
         };
@@ -471,9 +471,9 @@ impl Connection {
     /// Processes the packets in `data` and delivers their messages. Also returns the bytes used.
     fn process(&mut self, data: &[u8], batch: &mut Batch) -> (usize, Option<TurnEnd>) {
         let now = self.inner.who.hub.env.clock().now();
-        let holding = batch.begin_read(&self.inner.who.hub);
+        let pauses = batch.begin_read(&self.inner.who.hub);
         let (mut used, mut outlet, mut acks) = (0, Outlet::new(batch, now), Vec::new());
-        let mut done = self.packets(data, &mut used, &mut outlet, &mut acks, holding);
+        let mut done = self.packets(data, &mut used, &mut outlet, &mut acks, pauses);
         outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
         outlet.batch.end_read();
         if !acks.is_empty() {
@@ -496,7 +496,7 @@ impl Connection {
         used: &mut usize,
         outlet: &mut Outlet<'_>,
         acks: &mut Vec<Ack>,
-        holding: Option<Holding>,
+        pauses: Option<ActivePauses>,
     ) -> Result<Option<TurnEnd>, Ended> {
         self.need = 0;
         let (mut until_look, mut is_first_to_ack) = (PACKETS_PER_LOOK, true);
@@ -552,12 +552,12 @@ impl Connection {
                         return Ok(Some(TurnEnd::Streams(Some(subject))));
                     }
                     // Only a later step resolves an alias, so its message waits for any hold.
-                    if let Some(holding) = holding
+                    if let Some(pauses) = pauses
                         && (packet.topic.is_empty()
                             || crate::wire::mqtt::topic::to_subject(packet.topic)
-                                .is_ok_and(|to| holding.concerns(&self.inner.who.account, &to)))
+                                .is_ok_and(|to| pauses.concerns(&self.inner.who.account, &to)))
                     {
-                        return Ok(Some(TurnEnd::Held(holding)));
+                        return Ok(Some(TurnEnd::PublishPause(pauses)));
                     }
                     // Properties count, since they become headers.
                     if let Some(throttle) = &throttle
@@ -696,7 +696,10 @@ impl Connection {
         self.await_confirmations(|| endpoint.closing().is_some()).await?;
         let Some(link) = &self.link else { return Ok(()) };
         if !self.posts.is_empty() {
-            link.sessions.holds.pass(self.client.endpoint.id, self.inner.who.hub.env.clock()).await;
+            link.sessions
+                .subscribe_barrier
+                .pass(self.client.endpoint.id, self.inner.who.hub.env.clock())
+                .await;
             link.sessions
                 .api
                 .hand_overs

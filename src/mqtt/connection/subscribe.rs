@@ -14,8 +14,8 @@ use crate::broker::CloseReason;
 use crate::mqtt::Pace;
 use crate::mqtt::delivery::outbox::Source;
 use crate::mqtt::delivery::receiver::Link;
-use crate::mqtt::holds::HOLD_MAX;
 use crate::mqtt::session::subs::{Filter, Terms};
+use crate::mqtt::subscribe_barrier::BARRIER_MAX;
 use crate::wire::mqtt::answer::{suback, unsuback};
 use crate::wire::mqtt::subscribe::SendRetained;
 use crate::wire::mqtt::{self, Qos, Reason, Subscribe, Unsubscribe, Version};
@@ -133,7 +133,7 @@ impl Connection {
             (self.inner.who.client.clone(), self.inner.who.hub.env.clock().clone());
         let mut pace = Pace::new(&clock);
         self.has_no_local |= asked.iter().any(|one| one.terms.no_local);
-        let holds_until = if is_new { clock.now().after(HOLD_MAX) } else { Mono(0) };
+        let holds_until = if is_new { clock.now().after(BARRIER_MAX) } else { Mono(0) };
         for one in asked.iter_mut() {
             self.grant(one);
             one.failure = self.listen(link, &one.filter, one.terms, holds_until).err();
@@ -178,7 +178,7 @@ impl Connection {
             }
             pace.keep().await;
         }
-        link.sessions.holds.release(self.client.endpoint.id);
+        link.sessions.subscribe_barrier.release(self.client.endpoint.id);
         has_changed
     }
 

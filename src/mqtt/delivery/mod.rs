@@ -160,7 +160,7 @@ impl Delivery<'_> {
             && by.now < route.holds_until
             && let Some(publisher) = by.connection()
         {
-            self.sessions.holds.add(publisher.id, endpoint.id);
+            self.sessions.subscribe_barrier.add(publisher.id, endpoint.id);
         }
         let is_own =
             route.terms.no_local && by.connection().is_some_and(|from| from.id == endpoint.id);

@@ -24,10 +24,10 @@ use crate::mqtt::consumers::DELETE;
 use crate::mqtt::delivery::receiver::Receiver;
 use crate::mqtt::extras::Extras;
 use crate::mqtt::hand_over::HandOvers;
-use crate::mqtt::holds::Holds;
 use crate::mqtt::names::{MESSAGES, RETAINED, SESSIONS, published_qos, was_retained};
 use crate::mqtt::retained::{Index, Retained};
 use crate::mqtt::streams::{self, Wanted};
+use crate::mqtt::subscribe_barrier::SubscribeBarrier;
 use crate::mqtt::user_streams::{Place, UserStreams};
 use crate::mqtt::{Pace, replicas, wall_ms};
 use crate::wire::mqtt::Reason;
@@ -52,7 +52,7 @@ pub(crate) struct Sessions {
     pub(crate) ctx: Arc<Context>,
     pub(crate) api: Api,
     pub(crate) retained: Index,
-    pub(crate) holds: Holds,
+    pub(crate) subscribe_barrier: SubscribeBarrier,
     pub(crate) user_streams: UserStreams,
     /// What the outboxes of sessions without a client hold.
     pub(crate) absent: Arc<Tally>,
@@ -164,7 +164,7 @@ impl Sessions {
                 ctx: ctx.clone(),
                 retained: Index::new(&api),
                 replies: format!("_INBOX.{}.", api.unique()),
-                holds: Holds::new(),
+                subscribe_barrier: SubscribeBarrier::new(),
                 user_streams: UserStreams::new(place),
                 absent: Arc::default(),
                 discards: Arc::default(),

@@ -193,7 +193,12 @@ impl ClusterApi {
             id: id.to_owned(),
             account: Arc::downgrade(call.account),
             account_id: call.account.account.id,
-            request: Request { hold: None, ceded: None, is_recalled: true, ..call.request.clone() },
+            request: Request {
+                delivery_pause: None,
+                ceded: None,
+                is_recalled: true,
+                ..call.request.clone()
+            },
             lane,
             group: Arc::downgrade(group),
             term: group.term(),

@@ -30,7 +30,7 @@ impl Replica {
             let acks = subs.iter().filter(|sub| is_ack(sub));
             held.extend(acks.map(|sub| String::from_utf8_lossy(sub.subject()).into_owned()));
         }
-        hand_over.hold(&account, &held).await;
+        hand_over.pause_publishers(&account, &held).await;
         let acks = {
             let _leading = lock()?;
             let subs = self.subs.lock().clone();
@@ -50,13 +50,13 @@ impl Replica {
         let line = line_of(&jetstream, stream.name.as_bytes());
         let is_taking = || jetstream.endpoint().has_parked(line);
         hand_over.await_idle(|| !is_taking() && consumer.state.lock().requests.is_empty()).await;
-        let hold = consumer.hold();
+        let delivery_pause = consumer.pause_deliveries();
         let pulls = consumer.take_requests();
         let heartbeat = consumer.state.lock().core.heartbeat();
         hand_over.await_applied().await;
         hand_over.transfer();
         hand_over.await_idle(|| !self.lifecycle.leads_until(hand_over)).await;
-        drop(hold);
+        drop(delivery_pause);
         relay.pass_acks(hand_over, &stream.name, &consumer.name).await;
         relay.pass_pulls(hand_over, &next, (&pulls, heartbeat.as_bytes())).await;
         Some(())

@@ -129,7 +129,8 @@ impl Consumer {
         if unadmitted.is_none() && start.is_none() {
             return respond();
         }
-        let (hold, consumer) = (self.is_held().then(|| self.hold()), self.clone());
+        let (delivery_pause, consumer) =
+            (self.is_delivery_paused().then(|| self.pause_deliveries()), self.clone());
         self.ctx.tasks.spawn_abortable(async move {
             if let Some(replica) = unadmitted {
                 let clock = consumer.ctx.hub.env.clock();
@@ -145,7 +146,7 @@ impl Consumer {
                 return;
             }
             respond();
-            drop(hold);
+            drop(delivery_pause);
         });
     }
 
@@ -310,7 +311,7 @@ impl Replica {
         let Some(stream) = consumer.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
         // The responses below report the state before the first delivery.
-        let _hold = consumer.hold();
+        let _delivery_pause = consumer.pause_deliveries();
         let ended = match self.deliver(consumer, &stream, &account, term) {
             Ok(ended) => ended,
             Err(e) => {

@@ -72,7 +72,7 @@ use super::{JsAccount, State, Store, Stream};
 use crate::base::call::Call;
 use crate::base::fs::QUEUED_HIGH;
 use crate::base::histogram::Underway;
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::base::{Mono, Rng};
 use crate::broker::{Arrival, Post, Posts};
 use crate::jetstream::common::footprint::Footprint;
@@ -139,7 +139,7 @@ pub struct IngestState {
     ids_held: Charge,
     /// The same for the store's subjects, and for the messages in flight.
     subjects_held: Charge,
-    proposed_held: Held,
+    proposed_held: Reservation,
     footprint: Footprint,
     /// Id of the last message; empty if it had none.
     last_id: Vec<u8>,
@@ -440,8 +440,8 @@ impl IngestState {
             ids_held: account.overhead.charge(Kind::Ids),
             subjects_held: account.overhead.charge(Kind::Subjects),
             proposed_held: match store.kind() {
-                StorageType::File => account.counts.proposed_to_files.hold(),
-                StorageType::Memory => account.counts.proposed_to_memory.hold(),
+                StorageType::File => account.counts.proposed_to_files.reserve(),
+                StorageType::Memory => account.counts.proposed_to_memory.reserve(),
             },
             footprint: ctx.memory.part(),
             rng: ctx.hub.rng(),

@@ -1,7 +1,7 @@
 //! How many batches may be open, how large they may be, and for how long.
 
 use crate::base::limits::{MAX_OPEN_BATCH_BYTES, RESERVED_BATCHES};
-use crate::base::tally::{Held, Tally};
+use crate::base::tally::{Reservation, Tally};
 use crate::config::jetstream::JetStreamOptions;
 use crate::jetstream::common::overhead::Charge;
 use crate::jetstream::errors::{self, ApiError};
@@ -50,14 +50,14 @@ impl Limits {
 /// Each account has a few places whatever the server's limit is, since another account can use that up.
 #[derive(Debug)]
 pub struct Slot {
-    _of_account: Held,
-    of_server: Held,
+    _of_account: Reservation,
+    of_server: Reservation,
 }
 
 impl Slot {
     /// Opens a batch, unless the server has `max` of its kind.
     pub fn open(account: &Arc<Tally>, server: &Arc<Tally>, max: usize) -> Option<Self> {
-        let slot = Self { _of_account: account.hold(), of_server: server.hold() };
+        let slot = Self { _of_account: account.reserve(), of_server: server.reserve() };
         (server.holders() <= max || account.holders() <= RESERVED_BATCHES.min(max)).then_some(slot)
     }
 

@@ -115,7 +115,7 @@ impl Stream {
     pub(in crate::jetstream::stream) fn write_behind(self: &Arc<Self>) {
         let Store::File(store) = &self.lock().store else { return };
         let weak = Arc::downgrade(self);
-        store.write_behind().set_writer(self.ctx.queued_writes.hold(), move |files| {
+        store.write_behind().set_writer(self.ctx.queued_writes.reserve(), move |files| {
             let Some(stream) = weak.upgrade() else { return };
             let writes = QueuedWrites(weak.clone(), files.clone());
             match stream.is_replicated() {

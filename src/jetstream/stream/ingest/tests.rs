@@ -271,7 +271,7 @@ async fn a_stream_refuses_messages_while_too_much_waits_for_a_sync() {
     let bench = Bench::new(CrashFs::default(), true);
     create_stream(&bench.account, config(), false).unwrap();
     let stream = bench.account.stream("S").unwrap();
-    let mut parked = bench.account.counts.parked.hold();
+    let mut parked = bench.account.counts.parked.reserve();
     parked.set(crate::base::limits::MAX_PARKED_BYTES);
     bench.publish("foo", "_R.refused", b"");
     assert_eq!(bench.answered(), ["_R.refused"]);

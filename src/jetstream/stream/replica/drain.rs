@@ -9,7 +9,7 @@ impl Replica {
         let stream = self.stream.upgrade()?;
         let account = stream.account.upgrade()?.account.clone();
         let lock = || Some(self.hold_role()).filter(|_| self.lifecycle.leads_until(hand_over));
-        hand_over.hold(&account, &stream.config().subjects).await;
+        hand_over.pause_publishers(&account, &stream.config().subjects).await;
         {
             let _leading = lock()?;
             stream.endpoint().subs().iter().for_each(|sub| account.sublist.withdraw(sub));

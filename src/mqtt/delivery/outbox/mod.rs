@@ -20,7 +20,7 @@ use super::writer::Outgoing;
 use crate::base::Mono;
 use crate::base::limits::{MQTT_QUEUE_MAX, MQTT_QUEUED_MAX};
 use crate::base::small_map::SmallMap;
-use crate::base::tally::Held;
+use crate::base::tally::Reservation;
 use crate::wire::mqtt::Qos;
 use completed::Completed;
 use gaps::Followed;
@@ -150,7 +150,7 @@ struct Tables {
     /// The size of those that are [`Body::Held`].
     bytes: usize,
     /// What the places count against their account while the client is away.
-    charge: Option<Held>,
+    charge: Option<Reservation>,
 }
 
 impl Outbox {

@@ -49,7 +49,7 @@ impl Outbox {
             bytes = tables.shrink();
         }
         if fits(bytes) {
-            tables.charge.insert(absent.hold()).set(bytes);
+            tables.charge.insert(absent.reserve()).set(bytes);
         } else {
             self.tables = None;
         }

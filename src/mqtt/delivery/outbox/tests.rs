@@ -341,7 +341,7 @@ fn absent_sessions_share_a_budget() {
         outbox
     };
     let mut first = parked();
-    let mut others = absent.hold();
+    let mut others = absent.reserve();
     others.set(MQTT_ABSENT_MAX - absent.bytes());
     assert_eq!((first.identified().count(), parked().identified().count()), (1, 0));
     first.rewind();

@@ -1,8 +1,8 @@
 //! Subjects whose publishers wait for a moment, while their subscriber moves to another server.
 //!
 //! The messages wait where they enter, in the input of a client or leaf node. So none is copied, doubled or
-//! overtaken. Those that the server publishes itself have no such input, so the hold keeps them.
-//! A hold is a subscription that takes nothing, which also keeps the interest of leaf nodes.
+//! overtaken. Those that the server publishes itself have no such input, so the pause keeps them.
+//! A pause is a subscription that takes nothing, which also keeps the interest of leaf nodes.
 
 use super::batch::Publisher;
 use super::rounds::{Rounds, UnderWay};
@@ -13,26 +13,26 @@ use crate::base::sorted::SortedMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// The id of a hold's subscriptions. No client can choose it, since it has a blank.
+/// The id of a pause's subscriptions. No client can choose it, since it has a blank.
 const SID: &[u8] = b"a hold";
 /// The most subjects that a message is followed to, through mappings and imports.
 const SEARCH_MAX: usize = 64;
-/// How often an ending hold delivers what has come while it delivered.
+/// How often an ending pause delivers what has come while it delivered.
 const LAST_ROUNDS: usize = 8;
 
-/// The holds of a server.
+/// The pauses of a server.
 #[derive(Debug)]
-pub(crate) struct Holds {
+pub(crate) struct PublishPauses {
     count: AtomicUsize,
     ended: AtomicU64,
     changes: Changes,
-    /// The reads of clients and leaf nodes. One looks for holds only when it begins.
+    /// The reads of clients and leaf nodes. One looks for pauses only when it begins.
     pub(super) reads: Rounds,
-    /// The server's own messages that wait, by the id of their hold's endpoint.
+    /// The server's own messages that wait, by the id of their pause's endpoint.
     kept: Mutex<SortedMap<u64, Posts>>,
 }
 
-impl Default for Holds {
+impl Default for PublishPauses {
     fn default() -> Self {
         Self {
             count: AtomicUsize::new(0),
@@ -44,13 +44,13 @@ impl Default for Holds {
     }
 }
 
-/// Tells a read that the server has holds. It is the number of those that had ended.
+/// Tells a read that the server has pauses. It is the number of those that had ended.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Holding(u64);
+pub(crate) struct ActivePauses(u64);
 
-/// Holds subjects of an account until it is dropped, which must not happen within a delivery.
+/// Pauses subjects of an account until it is dropped, which must not happen within a delivery.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub(crate) struct PublishPause {
     hub: Arc<Hub>,
     pub account: Arc<Account>,
     subs: Vec<Arc<Subscription>>,
@@ -68,13 +68,13 @@ impl Service for Nobody {
     }
 }
 
-impl Holds {
-    pub(super) fn holding(&self) -> Option<Holding> {
+impl PublishPauses {
+    pub(super) fn active(&self) -> Option<ActivePauses> {
         let ended = self.ended.load(Ordering::SeqCst);
-        (self.count.load(Ordering::SeqCst) > 0).then_some(Holding(ended))
+        (self.count.load(Ordering::SeqCst) > 0).then_some(ActivePauses(ended))
     }
 
-    /// Has `keep` add a message of `poster` to those that wait, if its subject is held. Returns whether it is.
+    /// Has `keep` add a message of `poster` to those that wait, if its subject is paused. Returns whether it is.
     #[cold]
     pub(super) fn defer(
         &self,
@@ -82,13 +82,15 @@ impl Holds {
         (account, subject, maps): (&Arc<Account>, &[u8], bool),
         keep: impl FnOnce(&mut Posts),
     ) -> bool {
-        let hold = hold_of(account, subject, maps).and_then(|sub| sub.endpoint().upgrade());
-        let Some(id) = hold.map(|hold| hold.id).filter(|id| *id != poster.id) else { return false };
+        let pause = pause_of(account, subject, maps).and_then(|sub| sub.endpoint().upgrade());
+        let Some(id) = pause.map(|pause| pause.id).filter(|id| *id != poster.id) else {
+            return false;
+        };
         self.kept.lock().get_mut(&id).map(keep).is_some()
     }
 }
 
-impl Hold {
+impl PublishPause {
     /// Also returns the reads that do not know of it. Do not call it from within a delivery.
     pub fn new(hub: &Arc<Hub>, account: Arc<Account>, subjects: &[String]) -> (Self, UnderWay) {
         let nobody = Arc::new(Nobody);
@@ -100,16 +102,16 @@ impl Hold {
         let subs: Vec<_> = subjects.iter().map(subscription).collect();
         let coming = subs.iter().filter_map(|sub| account.sublist.coming(sub.clone()).ok());
         account.sublist.apply(&mut coming.collect());
-        hub.holds.kept.lock().insert(endpoint.id, Posts::default());
-        hub.holds.count.fetch_add(1, Ordering::SeqCst);
-        let hold = Self { hub: hub.clone(), account, subs, endpoint, _subscriber: nobody };
-        (hold, hub.holds.reads.under_way(|_| true))
+        hub.publish_pauses.kept.lock().insert(endpoint.id, Posts::default());
+        hub.publish_pauses.count.fetch_add(1, Ordering::SeqCst);
+        let pause = Self { hub: hub.clone(), account, subs, endpoint, _subscriber: nobody };
+        (pause, hub.publish_pauses.reads.under_way(|_| true))
     }
 
     /// Delivers the messages that it has kept. Later ones wait meanwhile, so that none overtakes them.
     fn deliver_kept(&self) {
         for round in 1..=LAST_ROUNDS {
-            let mut all = self.hub.holds.kept.lock();
+            let mut all = self.hub.publish_pauses.kept.lock();
             let Some(kept) = all.remove(&self.endpoint.id).filter(|it| !it.is_empty()) else {
                 return;
             };
@@ -122,42 +124,42 @@ impl Hold {
     }
 }
 
-impl Drop for Hold {
+impl Drop for PublishPause {
     fn drop(&mut self) {
         self.deliver_kept();
         self.account.sublist.remove_batch(&self.subs);
         self.subs.iter().for_each(|sub| sub.close());
-        let holds = &self.hub.holds;
-        holds.count.fetch_sub(1, Ordering::SeqCst);
-        holds.ended.fetch_add(1, Ordering::SeqCst);
-        holds.changes.announce();
+        let pauses = &self.hub.publish_pauses;
+        pauses.count.fetch_sub(1, Ordering::SeqCst);
+        pauses.ended.fetch_add(1, Ordering::SeqCst);
+        pauses.changes.announce();
     }
 }
 
-impl Holding {
-    /// Whether a message that is published in `account` may end up at a held subject.
+impl ActivePauses {
+    /// Whether a message that is published in `account` may end up at a paused subject.
     #[cold]
     pub fn concerns(self, account: &Arc<Account>, subject: &[u8]) -> bool {
-        hold_of(account, subject, true).is_some()
+        pause_of(account, subject, true).is_some()
     }
 
-    /// Waits until a hold has ended since the read began. Each does within a second.
+    /// Waits until a pause has ended since the read began. Each does within a second.
     pub async fn wait(self, hub: &Hub) {
-        let has_ended = || hub.holds.ended.load(Ordering::SeqCst) != self.0;
-        let changes = [&hub.holds.changes];
+        let has_ended = || hub.publish_pauses.ended.load(Ordering::SeqCst) != self.0;
+        let changes = [&hub.publish_pauses.changes];
         changes::wait_until((hub.env.clock(), &hub.tasks), &changes, None, has_ended).await;
     }
 }
 
-/// The subscription of a hold that a message may end up at. `maps` says whether mappings apply to it.
-fn hold_of(account: &Arc<Account>, subject: &[u8], maps: bool) -> Option<Arc<Subscription>> {
+/// The subscription of a pause that a message may end up at. `maps` says whether mappings apply to it.
+fn pause_of(account: &Arc<Account>, subject: &[u8], maps: bool) -> Option<Arc<Subscription>> {
     let mapped = account.mappings().filter(|_| maps).and_then(|all| all.destinations(subject));
     let subjects = mapped.unwrap_or_else(|| vec![subject.to_vec()]);
     let mut open: Vec<_> = subjects.into_iter().map(|to| (account.clone(), to)).collect();
     for _ in 0..SEARCH_MAX {
         let (account, to) = open.pop()?;
-        if let Some(hold) = account.sublist.find(&to, |sub| sub.sid() == SID) {
-            return Some(hold);
+        if let Some(pause) = account.sublist.find(&to, |sub| sub.sid() == SID) {
+            return Some(pause);
         }
         open.extend(account.importers_of(&to).into_iter().chain(account.exporters_of(&to)));
     }

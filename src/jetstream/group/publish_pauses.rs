@@ -1,18 +1,18 @@
-//! Has the servers of all clusters hold a group's subjects while its leader hands over (`common::holder`).
+//! Has the servers of all clusters pause a group's subjects while its leader hands over (`common::pause_notices`).
 //!
-//! The leader sends a notice, and waits for the confirmations. The next leader ends the holds once all
+//! The leader sends a notice, and waits for the confirmations. The next leader ends the pauses once all
 //! servers know its subscriptions. If either fails, they end by themselves.
 
 use super::{Group, HandOver, Node};
 use crate::base::json;
 use crate::broker::{Account, service};
-use crate::jetstream::common::holder::{CONFIRM_MAX, Notice, subject_of};
+use crate::jetstream::common::pause_notices::{CONFIRM_MAX, Notice, subject_of};
 use crate::jetstream::plan::peers::Peer;
 use crate::raft::wire::PeerId;
 
 impl Node {
-    /// The servers that take notices, this one too. Leaf nodes need none: their hubs hold their messages.
-    fn holders(&self) -> Vec<PeerId> {
+    /// The servers that take notices, this one too. Leaf nodes need none: their hubs pause their messages.
+    fn notified_servers(&self) -> Vec<PeerId> {
         let (peers, cluster) = (self.peers(), self.ctx.cluster_name());
         let listens = |id: PeerId| {
             let subject = subject_of(id);
@@ -26,17 +26,17 @@ impl Node {
 
     /// Returns the number of recipients.
     fn notify(&self, notice: &Notice, reply: &[u8]) -> usize {
-        let (holders, notice) = (self.holders(), json::compact(notice));
+        let (notified_servers, notice) = (self.notified_servers(), json::compact(notice));
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
-            holders
+            notified_servers
                 .iter()
                 .for_each(|id| self.post(posts, subject_of(*id).as_bytes(), reply, &notice));
         });
-        holders.len()
+        notified_servers.len()
     }
 
-    /// Ends the holds of a group, once all servers know the next leader's subscriptions.
-    async fn end_holds(&self, group: String, term: u64, account: &Account) {
+    /// Ends the pauses of a group, once all servers know the next leader's subscriptions.
+    async fn end_pauses(&self, group: String, term: u64, account: &Account) {
         self.ctx.hub.env.clock().timeout(CONFIRM_MAX, account.sublist.flush_routes()).await;
         let cluster = self.ctx.cluster_name();
         self.notify(&Notice { group, term, cluster, ..Notice::default() }, b"");
@@ -44,19 +44,19 @@ impl Node {
 }
 
 impl Group {
-    /// Ends the holds of the last hand-over, if there are any. To be called once a leader has subscribed.
-    pub(super) fn end_holds(&self) {
+    /// Ends the pauses of the last hand-over, if there are any. To be called once a leader has subscribed.
+    pub(super) fn end_pauses(&self) {
         let Some(node) = self.node.upgrade() else { return };
-        let Some((term, account)) = node.holder.hold_of(&self.name) else { return };
+        let Some((term, account)) = node.pause_notices.pause_of(&self.name) else { return };
         let group = self.name.clone();
-        self.ctx.tasks.spawn_abortable(async move { node.end_holds(group, term, &account).await });
+        self.ctx.tasks.spawn_abortable(async move { node.end_pauses(group, term, &account).await });
     }
 }
 
 impl HandOver {
     /// Has the publishers of these subjects wait for the next leader. Ends when they do, and what they
     /// have published is on its way.
-    pub async fn hold(&self, account: &Account, subjects: &[String]) {
+    pub async fn pause_publishers(&self, account: &Account, subjects: &[String]) {
         let Some(node) = self.group.node.upgrade().filter(|_| !subjects.is_empty()) else { return };
         let (group, account) = (self.group.name.clone(), account.name.clone());
         let (term, cluster) = (self.term, node.ctx.cluster_name());
@@ -69,15 +69,15 @@ impl HandOver {
         self.held.get_or_init(|| subjects[0].clone());
     }
 
-    /// Ends the holds for a successor that knows none, once that has subscribed.
-    pub(super) async fn end_holds_for_successor(&self) {
+    /// Ends the pauses for a successor that knows none, once that has subscribed.
+    pub(super) async fn end_pauses_for_successor(&self) {
         let (group, Some(subject)) = (&self.group, self.held.get()) else { return };
         let Some((node, leader)) = group.node.upgrade().zip(group.leader()) else { return };
-        let Some((term, account)) = node.holder.hold_of(&group.name) else { return };
-        if !node.holders().contains(&leader) {
+        let Some((term, account)) = node.pause_notices.pause_of(&group.name) else { return };
+        if !node.notified_servers().contains(&leader) {
             self.await_subscriber(&account, subject.as_bytes()).await;
             // A server that stops waits for the hand-over, and for no other task.
-            node.end_holds(group.name.clone(), term, &account).await;
+            node.end_pauses(group.name.clone(), term, &account).await;
         }
     }
 }

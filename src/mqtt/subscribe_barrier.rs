@@ -11,17 +11,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// How long after a SUBSCRIBE it can begin to hold a publisher, and how long that one waits.
-pub(super) const HOLD_MAX: Duration = Duration::from_secs(1);
+pub(super) const BARRIER_MAX: Duration = Duration::from_secs(1);
 
 /// Which publishers of an account wait for which subscribers.
 #[derive(Debug)]
-pub(super) struct Holds {
+pub(super) struct SubscribeBarrier {
     /// The ids of both endpoints.
     pairs: Mutex<SortedSet<(u64, u64)>>,
     released: Notify,
 }
 
-impl Holds {
+impl SubscribeBarrier {
     pub(super) fn new() -> Self {
         Self { pairs: Mutex::new(Rank::Leaf, SortedSet::new()), released: Notify::new() }
     }
@@ -43,7 +43,8 @@ impl Holds {
     /// Waits until the publisher may store its messages.
     pub(super) async fn pass(&self, publisher: u64, clock: &Clock) {
         let is_free = || !self.has(publisher);
-        if !is_free() && clock.timeout(HOLD_MAX, until(&self.released, is_free)).await.is_none() {
+        if !is_free() && clock.timeout(BARRIER_MAX, until(&self.released, is_free)).await.is_none()
+        {
             self.pairs.lock().retain(|(held, _)| *held != publisher);
         }
     }
