@@ -6,7 +6,7 @@
 use super::api::{Question, RequestError, kind};
 use super::connection::publish::Message;
 use super::extras::Extras;
-use super::hand_over::Leader;
+use super::leader_changes::Leader;
 use super::names::{MESSAGES, RETAINED};
 use super::retained::Storing;
 use super::session::table::Sessions;

@@ -4,7 +4,7 @@
 //! subscribers skip it. No publisher waits for those streams: one account must not hold up another.
 
 use super::connection::publish::Message;
-use super::hand_over::Leader;
+use super::leader_changes::Leader;
 use super::names::{MESSAGES, mark_once};
 use crate::broker::{Account, Post, Posts};
 use crate::wire::headers;

@@ -8,7 +8,7 @@
 //! will.rs         wills
 //! shared.rs       shared subscriptions
 //! subscribe_barrier.rs publishers that wait for a new subscription
-//! hand_over.rs    writes that wait for a new leader
+//! leader_changes.rs writes that wait for a new leader
 //! retained/       retained messages
 //! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
@@ -40,8 +40,8 @@ mod consumers;
 mod delivery;
 mod extras;
 mod from_nats;
-mod hand_over;
 mod importers;
+mod leader_changes;
 mod names;
 mod replicas;
 mod retained;

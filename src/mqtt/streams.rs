@@ -1,7 +1,7 @@
 //! Creates an account's MQTT streams, and migrates the data of servers before 2.10.
 
 use super::api::{Api, Get, Nothing, RequestError, kind, unless};
-use super::hand_over::subscriptions;
+use super::leader_changes::subscriptions;
 use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
 use crate::base::duration::GoDuration;
 use crate::base::json::Decoder;

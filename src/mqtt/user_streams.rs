@@ -5,7 +5,7 @@
 //! whose JetStream has stopped or is starting asks for all streams, and a single server waits.
 
 use super::api::{self, Api, RequestError, kind};
-use super::hand_over::subscriptions;
+use super::leader_changes::subscriptions;
 use super::session::table::Sessions;
 use crate::base::Mono;
 use crate::base::json::Decoder;

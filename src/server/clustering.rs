@@ -25,9 +25,9 @@ use tokio::sync::oneshot;
 /// Interval between checks of the hub connections.
 const HUB_CHECK: Duration = Duration::from_millis(250);
 /// How long a shutdown waits for the next leaders to answer: for each group in its turn, and for all.
-const HAND_OVER_MAX: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+const TRANSFER_MAX: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
 /// How often it looks.
-const HAND_OVER_CHECK: Duration = Duration::from_millis(2);
+const TRANSFER_CHECK: Duration = Duration::from_millis(2);
 /// How long it then waits until the other servers have read its output.
 const FLUSH_MAX: Duration = Duration::from_millis(200);
 
@@ -262,13 +262,13 @@ impl Server {
     /// Waits until other servers have taken over after [`Server::resign`], and sends mirrors and
     /// sources there. A connection that closes may lose its last output, and the groups would then
     /// wait for an election timeout.
-    pub(super) async fn await_hand_over(&self) {
+    pub(super) async fn await_transfer(&self) {
         let Some(jetstream) = self.0.jetstream.load_full() else { return };
         let Some(cluster) = jetstream.cluster() else { return };
         let (clock, mut groups) = (self.0.env.clock(), cluster.node.groups.all());
-        let (end, mut progressed_at) = (clock.now().after(HAND_OVER_MAX.1), clock.now());
-        while !groups.is_empty() && clock.now() < end.min(progressed_at.after(HAND_OVER_MAX.0)) {
-            clock.sleep(HAND_OVER_CHECK).await;
+        let (end, mut progressed_at) = (clock.now().after(TRANSFER_MAX.1), clock.now());
+        while !groups.is_empty() && clock.now() < end.min(progressed_at.after(TRANSFER_MAX.0)) {
+            clock.sleep(TRANSFER_CHECK).await;
             let before = groups.len();
             groups.retain(|group| group.is_handing_over());
             if groups.len() < before {

@@ -46,7 +46,7 @@ impl Server {
         if let Some(system) = self.0.system.get() {
             system.tell_shutdown().await;
         }
-        self.await_hand_over().await;
+        self.await_transfer().await;
         self.0.listeners.cancel();
         self.0.listeners.wait().await;
         if let Some(jetstream) = self.0.jetstream.load_full() {
@@ -122,7 +122,7 @@ impl Server {
             return self.shutdown().await;
         }
         let server = self.clone();
-        self.0.tasks.spawn_abortable(async move { server.await_hand_over().await });
+        self.0.tasks.spawn_abortable(async move { server.await_transfer().await });
         self.0.ctx.withdraw_client_urls();
         let told = clients.iter().filter(|client| client.takes_async_info());
         told.for_each(|client| client.send_info(|info| info.ldm = true));

@@ -181,7 +181,8 @@ fn a_publisher_goes_on_within_a_second_if_the_leader_dies_in_its_hand_over() {
         let socket =
             cluster.client.env().net().connect(&format!("n{}", (at + 1) % 3), 4222).await.unwrap();
         let group = cluster.stream(at).replica().unwrap().group().unwrap();
-        super::within(&cluster.servers[at].0, async move { drop(group.hand_over(None)) }).await;
+        super::within(&cluster.servers[at].0, async move { drop(group.transfer_leadership(None)) })
+            .await;
         cluster.world.sleep(5 * MILLI).await;
         cluster.servers[at].0.set_paused(true);
         socket.write_all(b"PUB S 1\r\nx\r\nPING\r\n").await.unwrap();
@@ -271,7 +272,8 @@ fn a_pull_that_moves_gets_a_heartbeat_in_each_interval_and_a_half() {
         socket.write_all(pull.as_bytes()).await.unwrap();
         cluster.world.sleep(2600 * MILLI).await;
         let group = cluster.stream(at).consumer("C").unwrap().replica().unwrap().group().unwrap();
-        super::within(&cluster.servers[at].0, async move { drop(group.hand_over(None)) }).await;
+        super::within(&cluster.servers[at].0, async move { drop(group.transfer_leadership(None)) })
+            .await;
         cluster.world.sleep(3400 * MILLI).await;
         let mut seen = [0; 4096];
         let len = socket.read(&mut seen).await.unwrap();

@@ -478,7 +478,7 @@ fn requests_are_handled_once_while_the_meta_leader_steps_down() {
                 let world = cluster.world.clone();
                 process.spawn(async move {
                     world.sleep(35 * MILLI).await;
-                    node.meta_group().unwrap().hand_over(None);
+                    node.meta_group().unwrap().transfer_leadership(None);
                 });
             }
             let create = |n| {

@@ -215,7 +215,7 @@ impl Batch {
                 now,
                 sent_after: now,
             };
-            // Replication must go on, or the hand-over would not end.
+            // Replication must go on, or the leadership transfer would not end.
             let may_wait = *from != Kind::Internal && hub.publish_pauses.active().is_some();
             let mut last: &[u8] = &[];
             for item in items {

@@ -5,7 +5,7 @@ use super::cluster::ClusterApi;
 use super::overdue::Patience;
 use crate::base::blocking_task::BoxFuture;
 use crate::base::json::{self, Decoder};
-use crate::jetstream::common::request::{CededTerm, Request};
+use crate::jetstream::common::request::{Request, TransferredTerm};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::{Answer, PREFIX};
 use crate::jetstream::consumer::DeliveryPause;
@@ -55,8 +55,8 @@ pub struct Call<'a> {
     pub(super) mode: Mode,
     /// The body of a `CONSUMER.CREATE`, if it was decoded to pick the server that handles it.
     pub(super) new_consumer: RefCell<Option<Result<CreateConsumerRequest, ApiError>>>,
-    /// The hand-over that the request has met on this server.
-    pub(super) ceded: RefCell<Option<Arc<CededTerm>>>,
+    /// The leadership transfer that the request has met on this server.
+    pub(super) transferred: RefCell<Option<Arc<TransferredTerm>>>,
     /// Why this server handles the request.
     pub(super) role: Role,
     /// Header block of the answer.
@@ -89,7 +89,7 @@ impl<'a> Call<'a> {
                 None => Mode::Single,
             },
             new_consumer: RefCell::default(),
-            ceded: RefCell::new(request.ceded.clone()),
+            transferred: RefCell::new(request.transferred.clone()),
             role: Role::Leader,
             headers: RefCell::default(),
             awaited: RefCell::default(),

@@ -39,8 +39,8 @@ impl ClusterApi {
         let Some(group) = group else { return success() };
         let request: StepDownRequest = call.optional_body()?;
         let next = request.placement.map(|wanted| self.successor(&group, &wanted)).transpose()?;
-        let hand_over = || Ok(((), group.hand_over_by_operator(next)));
-        call.answer_with_quorum(kind, hand_over, |_, ()| success())
+        let transfer = || Ok(((), group.transfer_by_operator(next)));
+        call.answer_with_quorum(kind, transfer, |_, ()| success())
     }
 
     /// Picks the group's next leader according to the requested placement.

@@ -241,7 +241,10 @@ fn conclude(call: &Call<'_>, route: &Route, lane: ApiLane, outcome: Outcome) {
                 }
                 _ => None,
             });
-            retry(account, Request { ceded: call.ceded.take(), stream_created, ..request.clone() });
+            retry(
+                account,
+                Request { transferred: call.transferred.take(), stream_created, ..request.clone() },
+            );
         }
     }
     if let Some(task) = call.after.take() {

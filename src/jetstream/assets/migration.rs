@@ -261,7 +261,7 @@ impl Assets {
             Step::Wait => {}
             Step::Add(peer) => _ = id(peer).map(|peer| group.add_peer(peer)),
             Step::Remove(peer) => _ = id(peer).map(|peer| group.remove_peer(peer)),
-            Step::HandOver(peer) => _ = group.hand_over(peer.and_then(id)),
+            Step::TransferLeadership(peer) => _ = group.transfer_leadership(peer.and_then(id)),
             Step::Report(report) => {
                 let is_repeated =
                     |(last, at): &(Report, Mono)| *last == report && status.now.since(*at) < REPEAT;

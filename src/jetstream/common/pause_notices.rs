@@ -27,7 +27,7 @@ pub const CONFIRM_MAX: Duration = Duration::from_millis(200);
 #[serde(default)]
 pub(in crate::jetstream) struct Notice {
     pub group: String,
-    /// The term that the hand-over ends.
+    /// The term that the leadership transfer ends.
     pub term: u64,
     /// The sender's cluster.
     pub cluster: String,

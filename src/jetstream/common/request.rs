@@ -17,15 +17,15 @@ use tokio::sync::Semaphore;
 /// Something that is kept only for what its drop does.
 pub type Guard = Arc<dyn std::fmt::Debug + Send + Sync>;
 
-/// A term of a group that this server ends by a hand-over. The hand-over waits briefly for the
+/// A term of a group that this server ends by a leadership transfer. The leadership transfer waits briefly for the
 /// requests that hold this.
 #[derive(Debug)]
-pub struct CededTerm {
+pub struct TransferredTerm {
     /// The group's name.
     pub group: String,
     /// The term.
     pub term: u64,
-    /// When the hand-over began.
+    /// When the leadership transfer began.
     pub since: Mono,
 }
 
@@ -52,8 +52,8 @@ pub struct Request {
     pub tries: u8,
     /// When the stream was created that it has waited for.
     pub stream_created: Option<Time>,
-    /// The hand-over that it has met on this server.
-    pub ceded: Option<Arc<CededTerm>>,
+    /// The leadership transfer that it has met on this server.
+    pub transferred: Option<Arc<TransferredTerm>>,
     /// This server had ignored it, until another one reminded it.
     pub is_recalled: bool,
     /// Keeps a consumer from beginning to deliver while the request waits.
@@ -103,7 +103,7 @@ impl Request {
             was_absent: false,
             tries: 0,
             stream_created: None,
-            ceded: None,
+            transferred: None,
             is_recalled: false,
             delivery_pause: None,
             queued: None,

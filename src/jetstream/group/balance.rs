@@ -228,7 +228,7 @@ impl Balancer {
             if leads.is_some() {
                 group.stay(clock.now(), STAYS_MOVED);
             }
-            transfers.extend(group.hand_over(Some(taker)));
+            transfers.extend(group.transfer_leadership(Some(taker)));
         }
         let moved = transfers.len();
         node.balance.moves.fetch_add(moved as u64, Relaxed);

@@ -241,7 +241,7 @@ pub(in crate::jetstream) trait Replicated:
     /// Handles [`Event::LeaderAt`], on a connection's thread.
     fn note_leader_at(&self, index: u64, has_elected: bool);
 
-    /// Whether it takes the office to which it was elected. If not, it has passed that on.
+    /// Called after this replica wins an election. Returns false if it cannot serve, and has stepped down.
     fn accepts_lead(
         &self,
         _: &Self::Asset,
@@ -329,7 +329,7 @@ pub(in crate::jetstream) trait Replicated:
         let has_other_leader = leader.is_some() && !is_elected;
         if has_other_leader {
             self.fence.close();
-            // The new leader responds to these requests, unless it saw them before a hand-over.
+            // The new leader responds to these requests, unless it saw them before a leadership transfer.
             let deferred = std::mem::take(&mut *role);
             if group.note_successor() {
                 deferred.iter().for_each(|request| Self::respond_for_successor(asset, request));

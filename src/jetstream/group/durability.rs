@@ -118,7 +118,7 @@ impl Group {
         });
     }
 
-    /// Sends the last messages of a member that is about to close, such as its hand-over. Blocks.
+    /// Sends the last messages of a member that is about to close, such as its leadership transfer. Blocks.
     pub(super) fn send_held_messages(&self) {
         let awaited = self.state.lock().held.last().map(|(number, _)| *number);
         if let Some(number) = awaited

@@ -4,7 +4,7 @@
 //! transitions. Any other one is a bug: it fails the replica, which then stores and acknowledges
 //! nothing. So does a failed assertion in its group (`invariants`) or in one of its turns.
 
-use super::{Group, HandOver};
+use super::{Group, LeadershipTransfer};
 use crate::base::changes::Changes;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Hub;
@@ -153,15 +153,15 @@ impl ReplicaLifecycle {
         self.leads.load(Ordering::Acquire)
     }
 
-    /// Whether it has lost its office, and has yet to learn that.
+    /// Whether the group has another term or leader, and this replica has yet to learn that.
     pub fn is_deposed(&self) -> bool {
         let ReplicaState::Leading(term) = self.state() else { return false };
         self.group().is_some_and(|group| !group.leads_in(term))
     }
 
-    /// Whether it still leads the group and term that `hand_over` ends.
-    pub fn leads_until(&self, hand_over: &HandOver) -> bool {
-        self.has(&hand_over.group) && self.state() == ReplicaState::Leading(hand_over.term)
+    /// Whether it still leads the group and term that `transfer` ends.
+    pub fn leads_until(&self, transfer: &LeadershipTransfer) -> bool {
+        self.has(&transfer.group) && self.state() == ReplicaState::Leading(transfer.term)
     }
 
     /// Whether its files lack messages that the group has.

@@ -17,7 +17,7 @@
 //! | `input.rs` | the group's subjects and incoming messages |
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
-//! | `hand_over.rs` | a planned change of the leader |
+//! | `leadership_transfer.rs` | a planned change of the leader |
 //! | `publish_pauses.rs` | publishers wait meanwhile |
 //! | `beats.rs` | one message to each server, for the heartbeats of all quiet groups |
 //! | `pulses.rs` | noticing that a leader's server is gone |
@@ -48,7 +48,7 @@
 //! shorter. That way servers need not agree on which groups are quiet, and a member that differs
 //! wakes only its own group.
 //!
-//! A leader that cannot go on steps down at once, without a hand-over. While the disk is stalled
+//! A leader that cannot go on steps down at once, without a leadership transfer. While the disk is stalled
 //! (`base::disk`), the groups in files fall silent. The server's pulses tell the others, which then
 //! act as if its routes had closed. Groups in memory go on, since their entries need no sync,
 //! only their votes and the like.
@@ -60,10 +60,10 @@ mod control;
 mod driver;
 mod durability;
 pub mod extensions;
-mod hand_over;
 pub mod info;
 mod input;
 mod invariants;
+mod leadership_transfer;
 mod lifecycle;
 mod mailbox;
 mod memory;
@@ -88,8 +88,8 @@ pub use balance::Balancer;
 pub use beats::Beats;
 pub(in crate::jetstream) use driver::Replicated;
 pub use driver::{Deferred, Driver, Role};
-pub use hand_over::{Drain, HandOver};
 pub(in crate::jetstream) use invariants::checked;
+pub use leadership_transfer::{Drain, LeadershipTransfer};
 pub use lifecycle::{Halt, ReplicaLifecycle, ReplicaState, Transition};
 pub use node::Node;
 pub use owner::{ApplyResult, Event, Owner};
@@ -111,7 +111,7 @@ use crate::base::tally::Reservation;
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::jetstream::common::footprint::Footprint;
 use crate::jetstream::common::overhead::Charge;
-use crate::jetstream::common::request::CededTerm;
+use crate::jetstream::common::request::TransferredTerm;
 use crate::jetstream::common::subjects::META;
 use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Timed, TimerLane};
@@ -175,9 +175,9 @@ pub struct Group {
     /// See [`Group::is_progressing`]; `None` if an earlier process was assigned this member.
     progressed: Option<AtomicU64>,
     /// The last term that this member has handed over.
-    ceded: Mutex<Option<Arc<CededTerm>>>,
+    transferred: Mutex<Option<Arc<TransferredTerm>>>,
     /// The end of the meta log when it first heard the successor; see [`Group::respond_for_successor`].
-    ceded_meta_index: AtomicU64,
+    transferred_meta_index: AtomicU64,
     /// See [`Group::leads_in`]; 0 if it does not lead.
     led_term: AtomicU64,
     /// The balancer leaves it alone until this [`Mono`].
@@ -222,7 +222,7 @@ struct State {
     last_ack: Option<(Mono, Bytes, AppendEntryResponse)>,
     events: EventQueue,
     reads: Reads,
-    hand_over: Option<Box<hand_over::Requested>>,
+    transfer: Option<Box<leadership_transfer::Requested>>,
     /// The term in which an operator wants this member to lead.
     chosen_for: u64,
     /// The earliest deadline queued for this group.
@@ -230,7 +230,7 @@ struct State {
     /// The inbox of the current catch-up.
     inbox: Option<(Inbox, Arc<Subscription>)>,
     leader_since: Option<i64>,
-    /// How often this member was elected without a hand-over.
+    /// How often this member was elected without a leadership transfer.
     unplanned_elections: u64,
     /// When this process wrote the last snapshot, nanoseconds since the Unix epoch.
     snapshot_at: Option<i64>,
@@ -352,7 +352,7 @@ impl Group {
                     last_ack: None,
                     events: EventQueue::beginning_with(opened.snapshot),
                     reads: Reads::default(),
-                    hand_over: None,
+                    transfer: None,
                     chosen_for: 0,
                     timer: None,
                     inbox: None,
@@ -365,8 +365,8 @@ impl Group {
                 },
             ),
             last_health: Mutex::new(Rank::Leaf, None),
-            ceded: Mutex::new(Rank::Leaf, None),
-            ceded_meta_index: AtomicU64::new(0),
+            transferred: Mutex::new(Rank::Leaf, None),
+            transferred_meta_index: AtomicU64::new(0),
             progressed,
             led_term: AtomicU64::new(0),
             stays_until: AtomicU64::new(0),

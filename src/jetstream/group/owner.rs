@@ -3,7 +3,7 @@
 use super::actions::Sender;
 use super::durability::Flusher;
 use super::invariants::checked;
-use super::{Drain, Group, HandOver, State};
+use super::{Drain, Group, LeadershipTransfer, State};
 use crate::base::changes::Changes;
 use crate::base::disk::DiskUse;
 use crate::base::limits::LONG_STEP_TIME;
@@ -132,7 +132,7 @@ pub trait Owner: Send + Sync {
     }
 
     /// Stops taking requests and answers those that it has, before a planned transfer. May block.
-    fn drain<'a>(&'a self, _: &'a HandOver) -> Drain<'a> {
+    fn drain<'a>(&'a self, _: &'a LeadershipTransfer) -> Drain<'a> {
         Box::pin(async {})
     }
 

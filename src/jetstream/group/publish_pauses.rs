@@ -3,7 +3,7 @@
 //! The leader sends a notice, and waits for the confirmations. The next leader ends the pauses once all
 //! servers know its subscriptions. If either fails, they end by themselves.
 
-use super::{Group, HandOver, Node};
+use super::{Group, LeadershipTransfer, Node};
 use crate::base::json;
 use crate::broker::{Account, service};
 use crate::jetstream::common::pause_notices::{CONFIRM_MAX, Notice, subject_of};
@@ -44,7 +44,7 @@ impl Node {
 }
 
 impl Group {
-    /// Ends the pauses of the last hand-over, if there are any. To be called once a leader has subscribed.
+    /// Ends the pauses of the last leadership transfer, if there are any. To be called once a leader has subscribed.
     pub(super) fn end_pauses(&self) {
         let Some(node) = self.node.upgrade() else { return };
         let Some((term, account)) = node.pause_notices.pause_of(&self.name) else { return };
@@ -53,7 +53,7 @@ impl Group {
     }
 }
 
-impl HandOver {
+impl LeadershipTransfer {
     /// Has the publishers of these subjects wait for the next leader. Ends when they do, and what they
     /// have published is on its way.
     pub async fn pause_publishers(&self, account: &Account, subjects: &[String]) {
@@ -76,7 +76,7 @@ impl HandOver {
         let Some((term, account)) = node.pause_notices.pause_of(&group.name) else { return };
         if !node.notified_servers().contains(&leader) {
             self.await_subscriber(&account, subject.as_bytes()).await;
-            // A server that stops waits for the hand-over, and for no other task.
+            // A server that stops waits for the leadership transfer, and for no other task.
             node.end_pauses(group.name.clone(), term, &account).await;
         }
     }

@@ -19,7 +19,7 @@ pub struct Status {
     pub leader_since: Option<i64>,
     /// Whether it leads because the leader before it has handed over.
     pub is_handed_over: bool,
-    /// How often it was elected without a hand-over.
+    /// How often it was elected without a leadership transfer.
     pub unplanned_elections: u64,
     /// When this status was taken.
     pub now: Mono,

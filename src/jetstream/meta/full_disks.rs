@@ -15,7 +15,7 @@ use crate::raft::wire::PeerId;
 use std::sync::Arc;
 
 /// Replicas tend to fill together, so a leader waits for the others' pulses before it hands over.
-const ROUNDS_BEFORE_HAND_OVER: u32 = 6;
+const ROUNDS_BEFORE_TRANSFER: u32 = 6;
 
 impl Cluster {
     /// Acts on the full disks of all servers. Never returns.
@@ -48,19 +48,19 @@ impl Cluster {
                 let server = peers.iter().find(|peer| full.contains(peer));
                 let key = || (stream.account().to_owned(), stream.config.name.clone());
                 short.extend(server.and_then(|peer| Some((key(), self.node.peers().name(*peer)?))));
-            } else if rounds > ROUNDS_BEFORE_HAND_OVER {
-                self.hand_over_for_room(stream, &has_room);
+            } else if rounds > ROUNDS_BEFORE_TRANSFER {
+                self.transfer_for_room(stream, &has_room);
             }
         }
         self.ctx.short_replicas.store(Arc::new(short));
     }
 
-    fn hand_over_for_room(&self, stream: &StreamAssignment, has_room: &dyn Fn(&PeerId) -> bool) {
+    fn transfer_for_room(&self, stream: &StreamAssignment, has_room: &dyn Fn(&PeerId) -> bool) {
         let Some(group) = self.node.groups.get(&stream.group.name) else { return };
         let status = group.status();
         let successor = status.peers.iter().find(|peer| peer.current && has_room(&peer.id));
         if let Some(successor) = successor.filter(|_| status.is_leader && !group.is_draining()) {
-            group.hand_over(Some(successor.id));
+            group.transfer_leadership(Some(successor.id));
         }
     }
 }

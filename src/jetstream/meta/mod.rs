@@ -73,7 +73,7 @@ pub struct Setting {
     pub hub: HubLink,
     /// The server's accounts.
     pub accounts: Box<dyn Accounts>,
-    /// Has this server's publishers wait during hand-overs.
+    /// Has this server's publishers wait during leadership transfers.
     pub pause_notices: Arc<PauseNotices>,
     /// A tag prefix. The servers of a stream must have distinct tags with this prefix.
     pub unique_tag: String,

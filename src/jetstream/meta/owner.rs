@@ -4,7 +4,7 @@ use super::Cluster;
 use crate::broker::Posts;
 use crate::jetstream::common::request::request_id;
 use crate::jetstream::events::{DomainLeader, ServerRemoved};
-use crate::jetstream::group::{ApplyResult, Drain, Event, Group, HandOver, Owner};
+use crate::jetstream::group::{ApplyResult, Drain, Event, Group, LeadershipTransfer, Owner};
 use crate::jetstream::plan::lifecycle::Lifecycle;
 use crate::jetstream::plan::meta_state::{Previous, Proposed, Unapplied};
 use crate::jetstream::plan::table::{BadEntry, Change, Table};
@@ -252,10 +252,10 @@ impl Owner for Cluster {
     }
 
     /// The next leader must have got the requests that this one has handled, or it would repeat them.
-    fn drain<'a>(&'a self, hand_over: &'a HandOver) -> Drain<'a> {
+    fn drain<'a>(&'a self, transfer: &'a LeadershipTransfer) -> Drain<'a> {
         Box::pin(async {
             if let Some(system) = &self.ctx.system {
-                hand_over.flush(system).await;
+                transfer.flush(system).await;
             }
         })
     }

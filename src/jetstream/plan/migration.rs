@@ -36,7 +36,7 @@ pub enum Step {
     Report(Report),
     Add(String),
     Remove(String),
-    HandOver(Option<String>),
+    TransferLeadership(Option<String>),
 }
 
 /// What a migration is doing or waiting for, as the API shows it.
@@ -179,7 +179,10 @@ impl View<'_> {
         }
         if old == self.leader {
             let text = "stepping down before removing ourselves";
-            return (Step::HandOver(ready.into_iter().next()), status("membership", text));
+            return (
+                Step::TransferLeadership(ready.into_iter().next()),
+                status("membership", text),
+            );
         }
         let text = format!("removing peer {}", name(&old));
         (Step::Remove(old), status("membership", &text))

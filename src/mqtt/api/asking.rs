@@ -3,7 +3,7 @@
 use super::{Api, RequestError, check, kind, timed_out};
 use crate::base::{Clock, Mono};
 use crate::broker::service;
-use crate::mqtt::hand_over::Leaders;
+use crate::mqtt::leader_changes::Leaders;
 use crate::mqtt::session::takeover::TAKEOVER_MAX;
 use std::borrow::Cow;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl Api {
     }
 
     fn watches_leaders(&self, kind: &str) -> bool {
-        self.hand_overs.are_expected() && is_repeatable(kind)
+        self.leader_changes.are_expected() && is_repeatable(kind)
     }
 
     /// Sends a request until it gets an answer that is no error, or the `repeats` are over.
@@ -113,8 +113,9 @@ impl Api {
         // A takeover does not ask JetStream, and must not hold up those who do if its server is frozen.
         let _permit = if kind == kind::TAKE_OVER { None } else { Some(permits.acquire().await) };
         if is_write {
-            let is_held = || self.hand_overs.holds(&self.account, [subject.as_bytes()].into_iter());
-            self.hand_overs.pass(self.hub.env.clock(), is_held).await;
+            let is_held =
+                || self.leader_changes.holds(&self.account, [subject.as_bytes()].into_iter());
+            self.leader_changes.pass(self.hub.env.clock(), is_held).await;
         }
         let question =
             Question { subject: subject.as_bytes().into(), headers: headers.into(), payload };

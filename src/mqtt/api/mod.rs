@@ -15,7 +15,7 @@ pub(super) use asking::{LOOK_INTERVAL, Question};
 pub(super) use error::{RequestError, unless};
 pub(super) use stores::{Stored, Then};
 
-use super::hand_over::HandOvers;
+use super::leader_changes::LeaderChanges;
 use super::names::{MESSAGES, is_name};
 use crate::base::json::{self, Decoder};
 use crate::base::lock::{Mutex, Rank};
@@ -104,7 +104,7 @@ pub(super) struct Api {
     writes: Semaphore,
     /// Further permits, for requests that create a consumer.
     pub(super) creations: Semaphore,
-    pub(super) hand_overs: HandOvers,
+    pub(super) leader_changes: LeaderChanges,
 }
 
 /// A stored message as the API describes it.
@@ -147,7 +147,7 @@ impl Api {
         endpoint: Arc<Endpoint>,
         server: String,
         domain: &str,
-        hand_overs: HandOvers,
+        leader_changes: LeaderChanges,
         timeout: Duration,
     ) -> Self {
         let prefix = match domain {
@@ -169,7 +169,7 @@ impl Api {
             permits: Semaphore::new(REQUESTS_MAX),
             writes: Semaphore::new(REQUESTS_MAX),
             creations: Semaphore::new(CREATIONS_MAX),
-            hand_overs,
+            leader_changes,
         }
     }
 

@@ -5,7 +5,7 @@ use super::{Api, RequestError, kind, sequence, timed_out};
 use crate::base::long_step;
 use crate::broker::{Arrival, CloseReason, Posts};
 use crate::mqtt::delivery::receiver::{Kept, Receiver};
-use crate::mqtt::hand_over::Unanswered;
+use crate::mqtt::leader_changes::Unanswered;
 use crate::mqtt::names::MESSAGES;
 use crate::mqtt::retained::Storing;
 use crate::wire::mqtt::{Ack, Reason, Version, domain, kind as packet};

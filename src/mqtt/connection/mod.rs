@@ -33,7 +33,7 @@ mod unconfirmed;
 mod unreleased;
 
 use super::delivery::receiver::{Link, Receiver};
-use super::hand_over::Unanswered;
+use super::leader_changes::Unanswered;
 use super::{Mqtt, Pace};
 use crate::auth::users::ConnectionType;
 use crate::base::lazy_box::LazyBox;
@@ -397,7 +397,7 @@ impl Connection {
 
     fn awaits_leader(&self, Link { sessions, .. }: &Link) -> bool {
         let (api, subjects) = (&sessions.api, self.posts.iter().map(|post| post.to));
-        !sessions.is_standalone && api.hand_overs.holds(&api.account, subjects)
+        !sessions.is_standalone && api.leader_changes.holds(&api.account, subjects)
     }
 
     /// Publishes what the last batch left for JetStream.
@@ -702,7 +702,7 @@ impl Connection {
                 .await;
             link.sessions
                 .api
-                .hand_overs
+                .leader_changes
                 .pass(self.inner.who.hub.env.clock(), || self.awaits_leader(link))
                 .await;
             self.send_posts();

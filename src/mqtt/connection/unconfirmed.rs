@@ -12,7 +12,7 @@ use crate::broker::{Acknowledger, CloseReason, Matched, Post, Posts};
 use crate::model::api::errors;
 use crate::mqtt::api::{LOOK_INTERVAL, RequestError, kind, timed_out};
 use crate::mqtt::delivery::receiver::Link;
-use crate::mqtt::hand_over::{Leader, subscriptions};
+use crate::mqtt::leader_changes::{Leader, subscriptions};
 use crate::mqtt::session::table::Sessions;
 use crate::mqtt::user_streams::UserStreams;
 use crate::wire::mqtt::{Version, topic};

@@ -23,7 +23,7 @@ use crate::mqtt::connection::publish::Message;
 use crate::mqtt::consumers::DELETE;
 use crate::mqtt::delivery::receiver::Receiver;
 use crate::mqtt::extras::Extras;
-use crate::mqtt::hand_over::HandOvers;
+use crate::mqtt::leader_changes::LeaderChanges;
 use crate::mqtt::names::{MESSAGES, RETAINED, SESSIONS, published_qos, was_retained};
 use crate::mqtt::retained::{Index, Retained};
 use crate::mqtt::streams::{self, Wanted};
@@ -158,8 +158,9 @@ impl Sessions {
             let service: Weak<dyn Service> = me.clone();
             let endpoint = service::endpoint(&ctx.hub, service);
             let domain = domain.map_or("", String::as_str);
-            let hand_overs = HandOvers::new(token.clone());
-            let api = Api::new(&ctx.hub, account, endpoint, server, domain, hand_overs, timeout);
+            let leader_changes = LeaderChanges::new(token.clone());
+            let api =
+                Api::new(&ctx.hub, account, endpoint, server, domain, leader_changes, timeout);
             Self {
                 ctx: ctx.clone(),
                 retained: Index::new(&api),
@@ -189,12 +190,12 @@ impl Sessions {
         let home = named.or(own).map(String::as_str);
         // Streams that are there may be electing a leader. Without any, a silent JetStream fails sooner.
         if !is_standalone && streams::are_in_own_jetstream(&ctx.hub, account) {
-            new.api.hand_overs.expect();
+            new.api.leader_changes.expect();
         }
         let opened = new.start(&Wanted { replicas, insists, domain: &new.domain, home }).await;
         opened.inspect_err(|_| new.stop())?;
         if !is_standalone {
-            new.api.hand_overs.expect();
+            new.api.leader_changes.expect();
         }
         if place == Place::Cluster && !insists {
             let own = new.clone();

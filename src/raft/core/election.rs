@@ -72,7 +72,7 @@ impl Core {
         self.chosen
     }
 
-    /// Whether this member's last term as the leader began with a hand-over.
+    /// Whether this member's last term as the leader began with a leadership transfer.
     pub fn has_succeeded(&self) -> bool {
         self.led_as_chosen
     }

@@ -171,7 +171,7 @@ impl Core {
         round: Option<u64>,
     ) {
         self.record_contact(now, response.peer);
-        self.hand_over.take_if(|(peer, index)| *peer == response.peer && response.index >= *index);
+        self.transfer.take_if(|(peer, index)| *peer == response.peer && response.index >= *index);
         if !self.is_leader() || response.term > NUMBER_MAX {
             return;
         }
@@ -228,7 +228,7 @@ impl Core {
             .max_by_key(|peer| (Some(*peer) == preferred, self.contacts[peer].index));
         if let Some(successor) = successor {
             let index = self.append(now, Batch::of(EntryKind::LeaderTransfer, &successor.0));
-            self.hand_over = Some((successor, index));
+            self.transfer = Some((successor, index));
         }
         self.follow(now, None);
         Ok(())
@@ -236,7 +236,7 @@ impl Core {
 
     /// The successor that may not know yet that this member has stepped down for it.
     pub fn handing_over_to(&self) -> Option<PeerId> {
-        self.hand_over.map(|(peer, _)| peer)
+        self.transfer.map(|(peer, _)| peer)
     }
 
     /// Whether this member leads and its owner has seen everything committed before.

@@ -189,7 +189,7 @@ pub struct Core {
     /// Whether it was, when this member last began to lead.
     led_as_chosen: bool,
     /// The chosen successor and the entry that names it, until it has answered.
-    hand_over: Option<(PeerId, u64)>,
+    transfer: Option<(PeerId, u64)>,
     /// Whether this log has entries that the last candidate lacked.
     ahead: bool,
     /// In how many terms it has done so since it last knew a leader.
@@ -291,7 +291,7 @@ impl Core {
             silent_until: forgot_vote.then(|| now.after(SILENCE)),
             chosen: false,
             led_as_chosen: false,
-            hand_over: None,
+            transfer: None,
             ahead: false,
             refusals: 0,
             quorum_lost: now,
@@ -448,7 +448,7 @@ impl Core {
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.term, "terms only grow");
         (self.term, self.vote, self.leader_at, self.pre_vote) = (term, None, None, None);
-        (self.is_vote_cast, self.diverged, self.hand_over) = (false, false, None);
+        (self.is_vote_cast, self.diverged, self.transfer) = (false, false, None);
         self.drop_withheld_answers();
     }
 

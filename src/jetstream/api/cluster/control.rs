@@ -213,7 +213,7 @@ impl ClusterApi {
                     if is_object { read(payload)? } else { StepDownRequest::default() };
                 let next =
                     request.placement.map(|wanted| self.successor(group, &wanted)).transpose()?;
-                if let Some(transferred) = group.hand_over(next) {
+                if let Some(transferred) = group.transfer_leadership(next) {
                     // This fails only if the leadership has ended anyway.
                     let _ = transferred.await;
                 }

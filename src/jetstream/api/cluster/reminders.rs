@@ -1,7 +1,7 @@
 //! Requests that every server has left to another one.
 //!
 //! The copies of a request arrive at different times. The next leader of a group may see its copy
-//! before a hand-over, and the last leader after it. Likewise, the first leader of a new asset may
+//! before a leadership transfer, and the last leader after it. Likewise, the first leader of a new asset may
 //! see it before the assignment, and the meta leader after the commit.
 //!
 //! So servers briefly keep what they ignore, and the last leader or the meta leader sends a reminder
@@ -9,7 +9,7 @@
 //! from anything but its own copy, nor twice.
 
 use super::ClusterApi;
-use super::responder::{HAND_OVER_TRIES, is_info};
+use super::responder::{TRANSFER_TRIES, is_info};
 use crate::base::sorted::SortedMap;
 use crate::base::{Mono, json};
 use crate::jetstream::api::replay::letters_stream;
@@ -37,7 +37,8 @@ struct Reminder {
     /// See [`request_id`].
     id: String,
     /// The group and term that the sender has handed over; `None` for a question about a new asset.
-    ceded: Option<(String, u64)>,
+    #[serde(rename = "ceded")]
+    transferred: Option<(String, u64)>,
 }
 
 /// A request that this server has left to the leader of a group.
@@ -107,7 +108,7 @@ impl IgnoredRequests {
 }
 
 impl ClusterApi {
-    /// Like [`ClusterApi::role`], and sees to it that the request survives a hand-over.
+    /// Like [`ClusterApi::role`], and sees to it that the request survives a leadership transfer.
     ///
     /// # Errors
     /// The request's outcome, if this server does not handle it now.
@@ -140,24 +141,25 @@ impl ClusterApi {
         let is_leaderless =
             matches!(&role, Err(Outcome::Late(error)) if *error == CLUSTER_NOT_AVAIL);
         if let Some(group) = &group
-            && let Some(ceded) = group.ceded_term()
+            && let Some(transferred) = group.transferred_term()
         {
-            call.ceded.borrow_mut().get_or_insert(ceded);
+            call.transferred.borrow_mut().get_or_insert(transferred);
             // A change that began now might end after the transfer, without an answer. A further
-            // step-down joins the hand-over.
+            // step-down joins the leadership transfer.
             let waits = lane == ApiLane::Change && !route.kind.ends_with("stepdown");
-            let is_between = is_leaderless && call.request.tries < HAND_OVER_TRIES;
+            let is_between = is_leaderless && call.request.tries < TRANSFER_TRIES;
             if (role.is_ok() || is_between) && waits && self.all_take_reminders(group) {
                 return Err(Outcome::Again);
             }
         }
         if matches!(role, Err(Outcome::Silence)) {
-            let ceded = call.ceded.borrow().as_ref().map(|it| (it.group.clone(), it.term));
-            if ceded.is_some() || self.asks_about_new_asset(call, route.place) {
+            let transferred =
+                call.transferred.borrow().as_ref().map(|it| (it.group.clone(), it.term));
+            if transferred.is_some() || self.asks_about_new_asset(call, route.place) {
                 self.node.send(
                     SUBJECT,
                     b"",
-                    &json::compact(&Reminder { id: id.to_owned(), ceded }),
+                    &json::compact(&Reminder { id: id.to_owned(), transferred }),
                 );
             }
         }
@@ -180,7 +182,7 @@ impl ClusterApi {
         let group = self.responsible_group(call, route.place, lane);
         let is_ignored = !group.iter().chain(self.node.meta_group()).any(|it| it.has_mail())
             && matches!(self.role(call, route.place), Err(Outcome::Silence))
-            && group.as_ref().is_none_or(|group| group.ceded_term().is_none())
+            && group.as_ref().is_none_or(|group| group.transferred_term().is_none())
             && !self.asks_about_new_asset(call, route.place);
         if is_ignored && let (Some(id), Some(group)) = (request_id(&call.request.reply), group) {
             self.keep_ignored(call, id, &group, lane);
@@ -195,7 +197,7 @@ impl ClusterApi {
             account_id: call.account.account.id,
             request: Request {
                 delivery_pause: None,
-                ceded: None,
+                transferred: None,
                 is_recalled: true,
                 ..call.request.clone()
             },
@@ -275,7 +277,7 @@ impl ClusterApi {
             let Some(_ticket) = account.requests.backlog.admit(&ignored.request) else { return };
             let owner = account.clone();
             let answer = async move {
-                // The reminder of an earlier hand-over must leave the request for the right one.
+                // The reminder of an earlier leadership transfer must leave the request for the right one.
                 if cluster.is_addressed(&reminder, &ignored)
                     && cluster.ignored.lock().take(&ignored)
                 {
@@ -287,7 +289,7 @@ impl ClusterApi {
     }
 
     fn is_addressed(&self, reminder: &Reminder, ignored: &Ignored) -> bool {
-        let Some((name, term)) = &reminder.ceded else {
+        let Some((name, term)) = &reminder.transferred else {
             return ignored.lane == ApiLane::Info && !self.node.is_meta_leader();
         };
         // Only the sender has led since the request was ignored, so nobody has handled it.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// A group has no leader for a moment while that moves. A read waits this many tries for the next one.
 /// A change waits only on a server that has handed over: elsewhere, the last leader may have carried it out.
-pub(super) const HAND_OVER_TRIES: u8 = 4;
+pub(super) const TRANSFER_TRIES: u8 = 4;
 
 impl ClusterApi {
     /// Why this server handles a request.
@@ -264,7 +264,7 @@ impl ClusterApi {
             Some(group) => match who() {
                 Responder::Here => Ok(()),
                 Responder::Soon => Err(Outcome::Again),
-                Responder::Nobody if is_read(call) && call.request.tries < HAND_OVER_TRIES => {
+                Responder::Nobody if is_read(call) && call.request.tries < TRANSFER_TRIES => {
                     Err(Outcome::Again)
                 }
                 Responder::NotOpen if !leaderless && group.has(self.node.id) && is_info(call) => {

@@ -1,21 +1,21 @@
-//! A consumer's part in a planned hand-over: it sends the deliveries that it has proposed, and leaves
+//! A consumer's part in a planned leadership transfer: it sends the deliveries that it has proposed, and leaves
 //! pull requests and later acks to the next leader.
 
 use super::Replica;
 use super::relay::Relay;
 use crate::broker::Subscription;
 use crate::jetstream::consumer::line_of;
-use crate::jetstream::group::HandOver;
+use crate::jetstream::group::LeadershipTransfer;
 use std::sync::Arc;
 
 impl Replica {
     /// Ends early, with `None`, if the replica no longer leads.
-    pub(super) async fn drain_requests(&self, hand_over: &HandOver) -> Option<()> {
+    pub(super) async fn drain_requests(&self, transfer: &LeadershipTransfer) -> Option<()> {
         let consumer = self.consumer.upgrade()?;
         let stream = consumer.stream.upgrade()?;
         let jetstream = stream.account.upgrade()?;
         let account = jetstream.account.clone();
-        let lock = || Some(self.hold_role()).filter(|_| self.lifecycle.leads_until(hand_over));
+        let lock = || Some(self.hold_role()).filter(|_| self.lifecycle.leads_until(transfer));
         let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", stream.name, consumer.name);
         let (takes_acks, awaits_acks) = {
             let state = consumer.state.lock();
@@ -30,7 +30,7 @@ impl Replica {
             let acks = subs.iter().filter(|sub| is_ack(sub));
             held.extend(acks.map(|sub| String::from_utf8_lossy(sub.subject()).into_owned()));
         }
-        hand_over.pause_publishers(&account, &held).await;
+        transfer.pause_publishers(&account, &held).await;
         let acks = {
             let _leading = lock()?;
             let subs = self.subs.lock().clone();
@@ -38,7 +38,7 @@ impl Replica {
             others.iter().for_each(|sub| account.sublist.withdraw(sub));
             acks
         };
-        hand_over.flush(&account).await;
+        transfer.flush(&account).await;
         let relay = {
             let _leading = lock()?;
             let relay = Relay::start(&consumer.ctx.hub, &account, &acks);
@@ -49,16 +49,16 @@ impl Replica {
         };
         let line = line_of(&jetstream, stream.name.as_bytes());
         let is_taking = || jetstream.endpoint().has_parked(line);
-        hand_over.await_idle(|| !is_taking() && consumer.state.lock().requests.is_empty()).await;
+        transfer.await_idle(|| !is_taking() && consumer.state.lock().requests.is_empty()).await;
         let delivery_pause = consumer.pause_deliveries();
         let pulls = consumer.take_requests();
         let heartbeat = consumer.state.lock().core.heartbeat();
-        hand_over.await_applied().await;
-        hand_over.transfer();
-        hand_over.await_idle(|| !self.lifecycle.leads_until(hand_over)).await;
+        transfer.await_applied().await;
+        transfer.step_down();
+        transfer.await_idle(|| !self.lifecycle.leads_until(transfer)).await;
         drop(delivery_pause);
-        relay.pass_acks(hand_over, &stream.name, &consumer.name).await;
-        relay.pass_pulls(hand_over, &next, (&pulls, heartbeat.as_bytes())).await;
+        relay.pass_acks(transfer, &stream.name, &consumer.name).await;
+        relay.pass_pulls(transfer, &next, (&pulls, heartbeat.as_bytes())).await;
         Some(())
     }
 }

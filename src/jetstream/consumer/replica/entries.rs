@@ -22,7 +22,7 @@ pub enum Entry<'a> {
     RequestGone(&'a [u8]),
     /// The consumer's configuration is that of the meta log at this index, or a later one.
     MetaIndex(u64),
-    /// The client that is pinned at a hand-over. Its times count from then.
+    /// The client that is pinned at a leadership transfer. Its times count from then.
     Pin(Pin),
 }
 

@@ -8,7 +8,7 @@
 //! | `order.rs` | waiting for the meta log and for the stream's |
 //! | `roles.rs` | starting and stopping delivery |
 //! | `proposals.rs` | the leader's proposals |
-//! | `drain.rs` | answering clients before a planned hand-over |
+//! | `drain.rs` | answering clients before a planned leadership transfer |
 //! | `relay.rs` | passing acks and waiting pulls on to the next leader |
 //! | `recovered.rs` | going back if the stream has lost delivered messages |
 //! | `entries.rs` | log entries, in upstream's encoding |
@@ -321,7 +321,7 @@ impl Replica {
             }
         };
         if self.subs.lock().iter().any(|sub| sub.is_withdrawn()) {
-            // The group has ended in the middle of a hand-over.
+            // The group has ended in the middle of a leadership transfer.
             self.unlisten(consumer);
         }
         if self.subs.lock().is_empty() {

@@ -12,8 +12,8 @@ use crate::jetstream::consumer::Consumer;
 use crate::jetstream::consumer::core::Pin;
 use crate::jetstream::events::{self, PeerInfo};
 use crate::jetstream::group::{
-    ApplyResult, Deferred, Drain, Event, Group, HandOver, Owner, ReplicaState, Replicated, Role,
-    Transition,
+    ApplyResult, Deferred, Drain, Event, Group, LeadershipTransfer, Owner, ReplicaState,
+    Replicated, Role, Transition,
 };
 use crate::jetstream::plan::assignment::ConsumerAssignment;
 use crate::jetstream::stream::retention;
@@ -39,7 +39,7 @@ pub(super) struct CommittedState {
     pub recovered: Recovered,
     /// The reply subjects of the pull requests that wait at the leader.
     pub requests: SortedSet<Box<[u8]>>,
-    /// The client that was pinned at the last hand-over, and the term which that has ended.
+    /// The client that was pinned at the last leadership transfer, and the term which that has ended.
     pub pin: Option<Box<(Pin, u64)>>,
     /// When this server applied the last delivery and the last acknowledgement.
     pub last_times: (Option<i64>, Option<i64>),
@@ -401,8 +401,8 @@ impl Owner for Replica {
         Ok(())
     }
 
-    fn drain<'a>(&'a self, hand_over: &'a HandOver) -> Drain<'a> {
-        Box::pin(async { _ = self.drain_requests(hand_over).await })
+    fn drain<'a>(&'a self, transfer: &'a LeadershipTransfer) -> Drain<'a> {
+        Box::pin(async { _ = self.drain_requests(transfer).await })
     }
 
     fn log_memory(&self) -> Option<Charge> {

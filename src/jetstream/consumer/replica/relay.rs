@@ -8,7 +8,7 @@ use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, Service, Subsc
 use crate::jetstream::consumer::core::Request;
 use crate::jetstream::consumer::no_responders;
 use crate::jetstream::consumer::outlet::answer;
-use crate::jetstream::group::HandOver;
+use crate::jetstream::group::LeadershipTransfer;
 use std::sync::{Arc, Weak};
 
 /// The most bytes of acks that are kept.
@@ -41,7 +41,7 @@ impl Relay {
     }
 
     /// Once the next leader has subscribed, unsubscribes and publishes the acks.
-    pub async fn pass_acks(&self, hand_over: &HandOver, stream: &str, consumer: &str) {
+    pub async fn pass_acks(&self, transfer: &LeadershipTransfer, stream: &str, consumer: &str) {
         if self.subs.is_empty() {
             return;
         }
@@ -51,11 +51,11 @@ impl Relay {
             sub.subject().starts_with(prefix.as_bytes())
                 && !self.subs.iter().any(|own| Arc::ptr_eq(own, sub))
         };
-        hand_over.await_successor(|| sublist.find(any_ack.as_bytes(), is_leaders).is_some()).await;
+        transfer.await_successor(|| sublist.find(any_ack.as_bytes(), is_leaders).is_some()).await;
         // This gives the other servers time to learn of that subscription, too.
-        hand_over.flush(&self.account).await;
+        transfer.flush(&self.account).await;
         self.subs.iter().for_each(|sub| sublist.withdraw(sub));
-        hand_over.flush(&self.account).await;
+        transfer.flush(&self.account).await;
         sublist.remove_batch(&self.subs);
         let kept = std::mem::take(&mut *self.kept.lock());
         service::publish(&self.hub, &self.endpoint, |posts| posts.append(kept));
@@ -65,7 +65,7 @@ impl Relay {
     /// or if an operator has asked for the step-down, since upstream's clients expect that.
     pub async fn pass_pulls(
         &self,
-        hand_over: &HandOver,
+        transfer: &LeadershipTransfer,
         subject: &str,
         (pulls, heartbeat): (&[Request], &[u8]),
     ) {
@@ -73,7 +73,7 @@ impl Relay {
             return;
         }
         let (account, to) = (&self.account, subject.as_bytes());
-        let goes_on = hand_over.await_subscriber(account, to).await && !hand_over.is_by_operator();
+        let goes_on = transfer.await_subscriber(account, to).await && !transfer.is_by_operator();
         let now = self.hub.env.clock().now().0 as i64;
         service::publish(&self.hub, &self.endpoint, |posts| {
             for pull in pulls {

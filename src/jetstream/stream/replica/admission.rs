@@ -168,8 +168,8 @@ impl Replica {
     /// As the leader, the index from which its log covers the consumers up to this index of the meta log;
     /// `None` if that takes long. Blocks.
     async fn admit(self: &Arc<Self>, stream: &Arc<Stream>, meta_index: u64) -> Option<u64> {
-        let (node, office) = (self.node()?, self.state());
-        let leads = || office.leads() && self.state() == office;
+        let (node, elected) = (self.node()?, self.state());
+        let leads = || elected.leads() && self.state() == elected;
         let comes_true = async |holds: &(dyn Fn() -> bool + Sync)| {
             self.wait_until(Some(SOON), || !leads() || holds()).await && leads()
         };

@@ -282,10 +282,12 @@ impl Replica {
                     (true, false, None);
             }
             Some(Outcome::LacksContent(_)) => _ = comparison.delay.get_or_insert(SOON),
-            Some(Outcome::Differs(..) | Outcome::HandOver(_)) => comparison.is_confirmed = false,
+            Some(Outcome::Differs(..) | Outcome::TransferLeadership(_)) => {
+                comparison.is_confirmed = false
+            }
             _ => {}
         }
-        if !matches!(outcome, None | Some(Outcome::Differs(..) | Outcome::HandOver(_))) {
+        if !matches!(outcome, None | Some(Outcome::Differs(..) | Outcome::TransferLeadership(_))) {
             comparison.unchecked_since = None;
         }
         comparison.mismatches += u64::from(matches!(outcome, Some(Outcome::Differs(..))));
@@ -305,9 +307,9 @@ impl Replica {
                 let doubt = json::compact(&DigestRequest::Doubt(group.name.clone()));
                 self.node().inspect(|node| node.send(self.info_subject().as_bytes(), b"", &doubt));
             }
-            Some(Outcome::HandOver(successor)) => {
+            Some(Outcome::TransferLeadership(successor)) => {
                 self.warn("a follower has other messages than this replica, and takes the lead");
-                drop(group.hand_over(Some(successor)));
+                drop(group.transfer_leadership(Some(successor)));
             }
             // A leader may have come since the last look.
             None => self.set_timer(Timer::Comparison, SOON),

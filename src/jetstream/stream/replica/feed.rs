@@ -118,13 +118,13 @@ impl Replica {
         let Ok(request) = json::from_slice::<SyncRequest>(request) else { return };
         let (Some(stream), Some(group)) = (self.stream.upgrade(), self.group()) else { return };
         let lag = request.last_seq.saturating_sub(request.first_seq.saturating_sub(1));
-        // A follower may ask for what the term's first entry names before its leader has taken office.
-        let takes_office = || {
+        // A follower may ask for what the term's first entry names before its leader has begun to lead.
+        let is_about_to_lead = || {
             group.status().is_leader
                 && matches!(self.state(), ReplicaState::Joining | ReplicaState::Following)
                 && self.lifecycle.has(&group)
         };
-        self.wait_until(None, || !takes_office()).await;
+        self.wait_until(None, || !is_about_to_lead()).await;
         if !self.serves(&stream, &request) {
             return;
         }

@@ -5,7 +5,7 @@
 //! | `mod.rs` | the stream's Raft group and leadership |
 //! | `state.rs` | what it remembers, and its timers |
 //! | `owner.rs` | handling the group's events |
-//! | `drain.rs` | answering publishers before a planned hand-over |
+//! | `drain.rs` | answering publishers before a planned leadership transfer |
 //! | `reads.rs` | which gets this replica answers |
 //! | `entries.rs` | log entries, in upstream's encoding |
 //! | `archive.rs` | consumer states for a backup |

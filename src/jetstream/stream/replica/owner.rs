@@ -7,7 +7,8 @@ use crate::broker::{Posts, service};
 use crate::jetstream::common::overhead::{Charge, Kind};
 use crate::jetstream::events;
 use crate::jetstream::group::{
-    ApplyResult, Deferred, Drain, Event, Group, HandOver, Owner, ReplicaState, Replicated, Role,
+    ApplyResult, Deferred, Drain, Event, Group, LeadershipTransfer, Owner, ReplicaState,
+    Replicated, Role,
 };
 use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::jetstream::stream::ingest::{Applied, Pace, delivered};
@@ -370,8 +371,8 @@ impl Owner for Replica {
         Ok(())
     }
 
-    fn drain<'a>(&'a self, hand_over: &'a HandOver) -> Drain<'a> {
-        Box::pin(async { _ = self.drain_messages(hand_over).await })
+    fn drain<'a>(&'a self, transfer: &'a LeadershipTransfer) -> Drain<'a> {
+        Box::pin(async { _ = self.drain_messages(transfer).await })
     }
 
     fn log_memory(&self) -> Option<Charge> {

@@ -42,7 +42,7 @@ pub(super) enum Outcome {
     /// This follower's leader is wrong. The stream ends at this sequence.
     LeaderDiffers(u64),
     /// This leader is wrong, and that follower is right.
-    HandOver(PeerId),
+    TransferLeadership(PeerId),
 }
 
 /// The reports of one tick.
@@ -113,7 +113,7 @@ impl Reports {
         let (own, leader) = self.own_and_leader()?;
         let (ours, theirs) = (view(own)?, view(leader)?);
         match right.filter(|(_, it)| view(it).is_some_and(|it| differ(&it, &theirs))) {
-            Some((peer, _)) if own.leads => Some(Outcome::HandOver(*peer)),
+            Some((peer, _)) if own.leads => Some(Outcome::TransferLeadership(*peer)),
             Some(_) => Some(Outcome::LeaderDiffers(ours.last_seq)),
             None => differ(&ours, &theirs).then_some(Outcome::Differs(ours, theirs)),
         }
@@ -226,7 +226,7 @@ mod tests {
             );
             assert_eq!(outcome(0, &found), Some(Outcome::Settled { last_seq: 9, confirms: true }));
             let found = [(8, Confirmed), (7, first), (7, second)];
-            assert_eq!(outcome(0, &found), Some(Outcome::HandOver(peer(1))));
+            assert_eq!(outcome(0, &found), Some(Outcome::TransferLeadership(peer(1))));
         }
         assert!(reports(0, &[(7, None, Reopened), (8, None, Reopened)]).need_silent_member());
     }
@@ -235,7 +235,7 @@ mod tests {
     fn a_loss_that_a_catch_up_has_copied_does_not_win() {
         let found = [(7, Reopened), (7, Copied), (8, Reopened)];
         assert_eq!(outcome(2, &found), Some(Outcome::LeaderDiffers(9)));
-        assert_eq!(outcome(0, &found), Some(Outcome::HandOver(peer(2))));
+        assert_eq!(outcome(0, &found), Some(Outcome::TransferLeadership(peer(2))));
         assert_eq!(outcome(0, &found[..2]), Some(Outcome::AwaitsNextLeader));
         assert_eq!(
             outcome(1, &found[..2]),
@@ -251,7 +251,10 @@ mod tests {
         assert_eq!(reports(1, &[right, wrong, right]).outcome(), differs);
         assert_eq!(reports(1, &[right, wrong, (7, Some(1), Copied)]).outcome(), differs);
         assert_eq!(reports(1, &[(7, Some(1), Confirmed), wrong]).outcome(), differs);
-        assert_eq!(reports(0, &[wrong, right, right]).outcome(), Some(Outcome::HandOver(peer(1))));
+        assert_eq!(
+            reports(0, &[wrong, right, right]).outcome(),
+            Some(Outcome::TransferLeadership(peer(1)))
+        );
         assert_eq!(reports(1, &[wrong, right, unread]).outcome(), Some(Outcome::LacksContent(9)));
         assert!(!reports(1, &[wrong, right]).are_enough());
     }

@@ -14,11 +14,11 @@ const SOON: Duration = Duration::from_millis(2500);
 const STARTING: Duration = Duration::from_secs(15);
 /// A consumer that is lost again within this time may be on a link so slow that one message outlasts [`SOON`].
 const STEADY: Duration = Duration::from_secs(20);
-/// A request within this time after a hand-over may meet another, and reach neither leader.
-const HAND_OVER: Duration = Duration::from_millis(300);
+/// A request within this time after a leadership transfer may meet another, and reach neither leader.
+const TRANSFER: Duration = Duration::from_millis(300);
 /// The timeout of such a request, and the least time until the next.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(400);
-const HAND_OVER_PAUSE: Duration = Duration::from_millis(100);
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(400);
+const TRANSFER_PAUSE: Duration = Duration::from_millis(100);
 
 /// A consumer that is silent for this long after an election has ended with the last leader, or has nothing
 /// to lose by a new request.
@@ -66,7 +66,7 @@ impl Link {
     }
 
     /// Notes that the stream, or its consumer within this cluster, changes its server.
-    pub fn hand_over(&mut self, now: Mono) {
+    pub fn note_transfer(&mut self, now: Mono) {
         (self.lost, self.handed_over) = (Some(now), Some(now));
     }
 
@@ -88,23 +88,23 @@ impl Link {
         if last.is_none_or(|at| at > elected) {
             return ControlFlow::Continue(None);
         }
-        self.hand_over(now);
+        self.note_transfer(now);
         ControlFlow::Break(())
     }
 
-    fn meets_hand_over(&self, asked: Mono) -> bool {
-        self.handed_over.is_some_and(|at| asked < at.after(HAND_OVER))
+    fn meets_transfer(&self, asked: Mono) -> bool {
+        self.handed_over.is_some_and(|at| asked < at.after(TRANSFER))
     }
 
     /// The earliest time for the request after one that was sent at `asked`.
     pub fn next_request(&self, asked: Mono, usual: Duration) -> Mono {
-        asked.after(if self.meets_hand_over(asked) { HAND_OVER_PAUSE } else { usual })
+        asked.after(if self.meets_transfer(asked) { TRANSFER_PAUSE } else { usual })
     }
 
     /// The timeout of a request that was sent at `asked`.
     pub fn timeout(&self, asked: Mono, usual: Duration) -> Duration {
-        if self.meets_hand_over(asked) {
-            HAND_OVER_TIMEOUT
+        if self.meets_transfer(asked) {
+            TRANSFER_TIMEOUT
         } else if self.is_starting(asked) || self.is_electing(asked) {
             SOON
         } else {

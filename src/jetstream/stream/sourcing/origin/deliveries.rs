@@ -82,7 +82,7 @@ impl Origin {
         if last.is_some_and(|last| state.progress.has_missed(last)) {
             // A server that gives up its replica sends such a heartbeat.
             if self.is_in_cluster() {
-                state.link.hand_over(now);
+                state.link.note_transfer(now);
             }
             return self.again(state, now);
         }

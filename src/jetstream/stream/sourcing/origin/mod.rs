@@ -225,7 +225,7 @@ impl Origin {
             state.identity = String::from_utf8_lossy(&known.ident).into_owned();
         }
         if known.seq > 0 && self.is_in_cluster() {
-            state.link.hand_over(now);
+            state.link.note_transfer(now);
         }
         let at = now.after(FIRST + self.spread(&mut state));
         state.phase = Phase::Backoff(at);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
-/// Longer than a planned hand-over takes.
+/// Longer than a planned leadership transfer takes.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 const POLL: Duration = Duration::from_millis(10);
 
@@ -21,9 +21,9 @@ fn stream_of(subject: &[u8]) -> Option<usize> {
     STREAMS.iter().position(|(_, prefix)| subject.starts_with(prefix.as_bytes()))
 }
 
-/// Notices the hand-overs of an account's streams.
+/// Notices the leadership transfers of an account's streams.
 #[derive(Debug)]
-pub(super) struct HandOvers {
+pub(super) struct LeaderChanges {
     /// A bit for each stream whose subscription was seen. One behind a gateway or a mapping may never be.
     seen: AtomicU8,
     /// Whether the streams are there, and may be on other servers.
@@ -32,7 +32,7 @@ pub(super) struct HandOvers {
     domain: String,
 }
 
-impl HandOvers {
+impl LeaderChanges {
     pub(super) fn new(domain: String) -> Self {
         Self { seen: AtomicU8::new(0), are_expected: AtomicBool::new(false), domain }
     }
@@ -145,7 +145,7 @@ impl Leaders {
 }
 
 fn leader(api: &Api, at: usize) -> Leader {
-    let domain = if STREAMS[at] == SESSIONS { &*api.hand_overs.domain } else { "" };
+    let domain = if STREAMS[at] == SESSIONS { &*api.leader_changes.domain } else { "" };
     Leader::of(&api.account, &format!("{}{domain}", STREAMS[at].1))
 }
 
