@@ -3,7 +3,7 @@
 //! Network threads read files themselves, since a hand-over would cost more than most reads, and take locks
 //! that others hold over a write. They do so in steps ([`DiskWatch::step`]). Nobody knows beforehand which call
 //! will stall, so a thread watches the steps, and the writes of all threads. While one is overdue the disk
-//! [is slow](DiskWatch::is_slow), and callers leave their work to a few blocking threads ([`DiskTurns`]).
+//! [is slow](DiskWatch::is_slow), and callers leave their work to a few blocking threads ([`DiskPermits`]).
 //!
 //! Where the wait is certain, nobody begins it: whoever changes files under a lock says so first
 //! ([`DiskWatch::occupy`]), and work that needs this lock is put off until then.
@@ -52,9 +52,9 @@ pub enum DiskUse {
 
 /// Limits the tasks that use the disk at once, since each may hold a thread.
 #[derive(Debug)]
-pub(crate) struct DiskTurns(Semaphore);
+pub(crate) struct DiskPermits(Semaphore);
 
-impl DiskTurns {
+impl DiskPermits {
     /// So many turns.
     pub(crate) fn new(turns: usize) -> Self {
         Self(Semaphore::new(turns))

@@ -489,7 +489,7 @@ pub const LONG_STEP_TIME: Duration = Duration::from_millis(20);
 /// Storing or copying this many bytes at once is a long step.
 pub const LONG_STEP_BYTES: usize = 8 << 20;
 /// Tasks that use the disk at once, in one account and in all. Each may hold a thread.
-pub(crate) const DISK_TURNS: (usize, usize) = (16, 64);
+pub(crate) const DISK_PERMITS: (usize, usize) = (16, 64);
 /// A connection waits once this many bytes of messages wait for the disk in front of its own.
 pub(crate) const PARKED_AHEAD: usize = 1 << 20;
 /// The bytes of an account's messages that may wait for the disk.

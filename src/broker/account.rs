@@ -12,8 +12,8 @@ use super::posts::Posts;
 use super::return_path::ReturnPaths;
 use super::slow_link::SlowLink;
 use super::sublist::Sublist;
-use crate::base::disk::DiskTurns;
-use crate::base::limits::DISK_TURNS;
+use crate::base::disk::DiskPermits;
+use crate::base::limits::DISK_PERMITS;
 use crate::base::limits::LOG_LINES_OF_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step::{self, Allowance};
@@ -66,7 +66,7 @@ pub struct Account {
     /// The tokens in the long lists of subjects that its leaf nodes have asked not to get.
     pub(crate) leaf_denials: Arc<Tally>,
     /// Its share of the server's tasks that use the disk.
-    pub(super) disk_turns: DiskTurns,
+    pub(super) disk_permits: DiskPermits,
     /// The threads that its connections and consumers have in long steps.
     pub long_steps: Arc<Allowance>,
     /// The route or gateway that last had a backlog when the server sent to it in this account.
@@ -257,7 +257,7 @@ impl Account {
             links: Links::default(),
             parked: Default::default(),
             leaf_denials: Arc::default(),
-            disk_turns: DiskTurns::new(DISK_TURNS.0),
+            disk_permits: DiskPermits::new(DISK_PERMITS.0),
             long_steps: Arc::default(),
             backlog: SlowLink::default(),
             log_budget: Budget::default(),

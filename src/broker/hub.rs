@@ -11,8 +11,8 @@ use super::return_path::ReturnPath;
 use super::rounds::Rounds;
 use super::service::ClusterStreams;
 use super::slow_link::SlowLink;
-use crate::base::disk::DiskTurns;
-use crate::base::limits::DISK_TURNS;
+use crate::base::disk::DiskPermits;
+use crate::base::limits::DISK_PERMITS;
 use crate::base::limits::{MAX_CONTROL_LINE, PEER_LINE_FACTOR};
 use crate::base::sorted::SortedMap;
 use crate::base::tally::Tally;
@@ -44,7 +44,7 @@ pub struct Hub {
     /// The subjects whose publishers wait.
     pub(super) publish_pauses: super::publish_pause::PublishPauses,
     /// Limits the tasks that use the disk.
-    pub(super) disk_turns: DiskTurns,
+    pub(super) disk_permits: DiskPermits,
     /// See [`reader_tasks`].
     pub(crate) reader_tasks: usize,
     /// The Raft groups that can go on while the disk stalls.
@@ -158,7 +158,7 @@ impl Hub {
             stats: ServerStats::default(),
             rounds: Rounds::default(),
             publish_pauses: Default::default(),
-            disk_turns: DiskTurns::new(DISK_TURNS.1),
+            disk_permits: DiskPermits::new(DISK_PERMITS.1),
             groups_in_memory: Arc::default(),
             no_stall: AtomicBool::new(false),
             no_match_cache: AtomicBool::new(false),

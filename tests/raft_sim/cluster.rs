@@ -151,7 +151,7 @@ impl Cluster {
             && core.snapshot().index.max(1) <= last
             && self.members.iter().filter(|member| peers.contains(&member.id)).all(|member| {
                 let State::Running(core) = &member.state else { return false };
-                core.term() == term && member.applied == last && !core.is_doubtful()
+                core.term() == term && member.applied == last && !core.may_have_lost_entries()
             })
     }
 
@@ -216,12 +216,15 @@ impl Cluster {
                 let mut core = Core::new(now, start);
                 core.set_pre_voters(self.pre_voters.clone());
                 core.processed(member.applied, member.applied);
-                member.hurt = core.is_doubtful();
-                if core.is_doubtful() {
+                member.hurt = core.may_have_lost_entries();
+                if core.may_have_lost_entries() {
                     member.disk.doubt(core.forgot_term());
                 }
-                let line =
-                    format!("{at} starts at {:?}, doubtful: {}", core.last(), core.is_doubtful());
+                let line = format!(
+                    "{at} starts at {:?}, doubtful: {}",
+                    core.last(),
+                    core.may_have_lost_entries()
+                );
                 member.state = State::Running(Box::new(core));
                 self.note(|| line);
             }

@@ -85,7 +85,7 @@ fn an_empty_member_does_not_help_a_deposed_leader() {
     assert!(!acknowledges(&live(&mut core, START, entry(1, (1, 1)))));
     assert!(!acknowledges(&tell_term(&mut core, THIRD, 2)));
     assert!(!acknowledges(&live(&mut core, START, entry(1, (1, 2)))));
-    assert!(core.is_doubtful());
+    assert!(core.may_have_lost_entries());
     assert!(acknowledges(&live(&mut core, START, entry(2, (1, 2)))));
 }
 
@@ -95,7 +95,7 @@ fn an_empty_member_acknowledges_once_it_knows_the_term() {
     live(&mut core, START, entry(1, (0, 0)));
     tell_term(&mut core, LEADER, 1);
     assert!(acknowledges(&tell_term(&mut core, THIRD, 1)));
-    assert!(!core.is_doubtful());
+    assert!(!core.may_have_lost_entries());
 }
 
 fn votes(core: &mut Core, candidate: PeerId, term: u64) -> bool {

@@ -109,11 +109,16 @@ fn a_vote_and_the_doubt_after_a_power_cut_outlast_every_switch() {
     let wal = machine.with_layout(|layout| layout.open_shared(false)).unwrap();
     SharedLog::open(&wal, "_meta_", StorageType::File).unwrap().log.save_vote(9, None).unwrap();
     wal.sync().unwrap();
-    for (after, is_doubtful) in [(machine.killed(), false), (machine.after_power_cut(1), true)] {
+    for (after, may_have_lost_entries) in
+        [(machine.killed(), false), (machine.after_power_cut(1), true)]
+    {
         after.start_and_stop().unwrap();
         after.start_and_stop().unwrap();
         let saved = after.folder("_meta_").saved;
-        assert_eq!((saved.term, saved.doubtful, saved.forgot_term), (9, is_doubtful, false));
+        assert_eq!(
+            (saved.term, saved.doubtful, saved.forgot_term),
+            (9, may_have_lost_entries, false)
+        );
     }
 }
 

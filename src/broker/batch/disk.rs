@@ -60,7 +60,7 @@ impl Left {
                 let (hub, _awaited) = (&own_hub, awaited);
                 hub.env.disk().await_vacant(lock).await;
                 let _of_account = match &account {
-                    Some(account) => account.disk_turns.take(disk_use).await,
+                    Some(account) => account.disk_permits.take(disk_use).await,
                     None => None,
                 };
                 let work = move |hub: &Arc<Hub>| {
@@ -94,7 +94,7 @@ impl Hub {
         work: impl FnOnce(&Arc<Self>) + Send + 'static,
     ) {
         self.env.disk().await_vacant(disk_use).await;
-        let turn = self.disk_turns.take(disk_use).await;
+        let turn = self.disk_permits.take(disk_use).await;
         if turn.is_none() || !self.env.disk().is_slow() {
             return work(self);
         }

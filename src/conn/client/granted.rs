@@ -253,10 +253,10 @@ impl Session {
         let Ok(finding) = until_closed(&who.endpoint, Box::pin(asking)).await else { return };
         let (hub, mut waiting) = (&who.hub, Some((request, finding)));
         while let Some(pauses) = Workspace::with(hub, |_, batch| {
-            let is_held = |(request, _): &(Request, _),
-                           by: crate::broker::publish_pause::Holding| {
-                by.concerns(&who.account, &request.to)
-            };
+            let is_held =
+                |(request, _): &(Request, _), by: crate::broker::publish_pause::ActivePauses| {
+                    by.concerns(&who.account, &request.to)
+                };
             let pauses = batch.begin_read(hub);
             let pauses = pauses.filter(|by| waiting.as_ref().is_some_and(|it| is_held(it, *by)));
             if let Some((request, finding)) = waiting.take_if(|_| pauses.is_none()) {

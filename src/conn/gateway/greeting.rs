@@ -5,7 +5,7 @@ use super::interest::InterestMode;
 use super::{Gateway, Target};
 use crate::broker::CloseReason;
 use crate::broker::endpoint::flag;
-use crate::conn::peer::pulse::{Pulsing, watch};
+use crate::conn::peer::keep_alive::{KeptAlive, watch};
 use crate::conn::trace;
 use crate::wire::server_info::{ServerConnect, ServerInfo, line};
 use data_encoding::BASE64;

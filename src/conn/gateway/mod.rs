@@ -39,7 +39,7 @@ pub use snapshot::{AccountInterest, GatewaySnapshot};
 
 use super::context::Context;
 use super::peer::Connection;
-use super::peer::pulse::Pulsing;
+use super::peer::keep_alive::KeptAlive;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::endpoint::Owner;
 use crate::broker::{Account, CloseReason, Endpoint, Subscription};
@@ -134,7 +134,7 @@ impl Gateway {
     }
 }
 
-impl Pulsing for Gateway {
+impl KeptAlive for Gateway {
     fn ping_settings(&self) -> (Duration, i64) {
         let options = &self.ctx.settings.load().options;
         (options.ping_interval.min(PING_INTERVAL_MAX), options.max_pings_out)

@@ -7,7 +7,7 @@ use crate::base::net::Stream;
 use crate::broker::{CloseReason, Endpoint, Kind};
 use crate::conn::context::{Context, Phase};
 use crate::conn::input::until_closed;
-use crate::conn::peer::pulse::Pulsing;
+use crate::conn::peer::keep_alive::KeptAlive;
 use crate::ocsp::Listener;
 use crate::tls::session::TlsSession;
 use crate::wire::server_info::line;

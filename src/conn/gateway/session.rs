@@ -5,7 +5,7 @@ use crate::base::sorted::SortedSet;
 use crate::base::text::quote;
 use crate::broker::return_path::ReturnPath;
 use crate::broker::{CloseReason, Kind};
-use crate::conn::peer::pulse::Pulsing;
+use crate::conn::peer::keep_alive::KeptAlive;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::wire::line::{self, Arg};
 use crate::wire::peer::{Message, Names, Op};
@@ -147,7 +147,7 @@ impl Gateway {
     /// Handles a PONG. The nearest cluster gets messages of queue groups first.
     fn answered(&self) {
         self.pong();
-        let rtt = u32::try_from(self.pulse().rtt.as_micros()).unwrap_or(u32::MAX).max(1);
+        let rtt = u32::try_from(self.keep_alive().rtt.as_micros()).unwrap_or(u32::MAX).max(1);
         let before = self.endpoint.distance();
         self.endpoint.set_distance(rtt);
         let Some(gateways) = &self.ctx.gateways else { return };

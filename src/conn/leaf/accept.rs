@@ -14,7 +14,7 @@ use crate::conn::client::LeafLogin;
 use crate::conn::compression::{self, Mode};
 use crate::conn::context::Context;
 use crate::conn::input::{read_greeting, until_closed};
-use crate::conn::peer::pulse::watch;
+use crate::conn::peer::keep_alive::watch;
 use crate::conn::trace;
 use crate::conn::websocket::{self, Upgraded};
 use crate::tls::session::{HandshakeError, TlsSession};

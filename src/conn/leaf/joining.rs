@@ -8,7 +8,7 @@ use crate::broker::endpoint::Owner;
 use crate::broker::interest::{Announcer, Interest};
 use crate::broker::{Account, CloseReason, Kind};
 use crate::conn::context::Phase;
-use crate::conn::peer::pulse::Pulsing;
+use crate::conn::peer::keep_alive::KeptAlive;
 use crate::wire::subject::LOOP_DETECTION;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -17,7 +17,7 @@ impl Leaf {
     pub(super) fn summary(&self) -> Snapshot {
         let activity = self.activity();
         let now = self.ctx.hub.env.clock().now();
-        let throttled = self.pulse().throttle.as_ref().map(|throttle| throttle.snapshot(now));
+        let throttled = self.keep_alive().throttle.as_ref().map(|throttle| throttle.snapshot(now));
         let ctl = self.ctl();
         Snapshot {
             cid: self.lid(),

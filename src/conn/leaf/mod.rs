@@ -47,7 +47,7 @@ pub use snapshot::LeafSnapshot;
 use super::compression::{self, Mode};
 use super::context::Context;
 use super::peer::Connection;
-use super::peer::pulse::Pulsing;
+use super::peer::keep_alive::KeptAlive;
 use crate::auth::permissions::Checker;
 use crate::base::limits::CLUSTER_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
@@ -208,7 +208,7 @@ impl Leaf {
     pub fn follow_compression(&self, before: &LeafNodeOptions) {
         let (options, agreed) = (self.compression_options(), self.ctl().compression);
         if let Some(agreed) = agreed.filter(|_| self.compression_in(before) != options) {
-            let rtt = self.pulse().rtt;
+            let rtt = self.keep_alive().rtt;
             compression::reload(&self.endpoint, Mode::of(&self.endpoint, agreed), &options, rtt);
         }
     }
@@ -316,7 +316,7 @@ fn may_send_to(permissions: &Checker, subject: &[u8]) -> bool {
             && allowed.any(|allowed| collide(allowed.as_bytes(), subject))
 }
 
-impl Pulsing for Leaf {
+impl KeptAlive for Leaf {
     fn ping_settings(&self) -> (Duration, i64) {
         let options = &self.ctx.settings.load().options;
         (options.ping_interval, options.max_pings_out)

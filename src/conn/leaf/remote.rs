@@ -11,7 +11,7 @@ use crate::config::url::Url;
 use crate::conn::context::{Context, Phase};
 use crate::conn::input::until_closed;
 use crate::conn::peer::dial::{DIAL, is_reported};
-use crate::conn::peer::pulse::watch;
+use crate::conn::peer::keep_alive::watch;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

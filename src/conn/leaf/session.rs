@@ -11,7 +11,7 @@ use crate::broker::user_path::Beacon;
 use crate::broker::{Account, CloseReason};
 use crate::conn::client::LeafLogin;
 use crate::conn::guards::{Refusal, Rule};
-use crate::conn::peer::pulse::Pulsing;
+use crate::conn::peer::keep_alive::KeptAlive;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::conn::trace::Changed;
 use crate::wire::parser::parse_size;
@@ -57,9 +57,9 @@ impl Leaf {
         loop {
             let user_limits = login.as_ref().map(|login| login.limits).unwrap_or_default();
             if let Some(login) = &login {
-                let before = self.pulse().throttle.clone();
+                let before = self.keep_alive().throttle.clone();
                 let throttle = login.throttle(before.as_deref());
-                self.pulse().throttle = throttle;
+                self.keep_alive().throttle = throttle;
             }
             let account = self.account();
             let mut session = Session {

@@ -6,7 +6,7 @@
 //! certified.rs  the name that a dialed server's certificate must have
 //! reader.rs   the read loop; each kind of connection brings its dialect
 //! foreign.rs  the other server's subscriptions
-//! pulse.rs    PING and PONG
+//! keep_alive.rs    PING and PONG
 //! protocol_trace.rs  the protocol in the log
 //! ```
 //!
@@ -22,8 +22,8 @@ pub(super) mod auth;
 pub(super) mod certified;
 pub(super) mod dial;
 mod foreign;
+pub(super) mod keep_alive;
 mod protocol_trace;
-pub(super) mod pulse;
 pub(super) mod reader;
 
 use super::context::Context;
@@ -36,7 +36,7 @@ use crate::config::WriteTimeoutPolicy;
 use crate::config::listener::ListenerKind;
 use crate::model::{ClientInfo, Time};
 use foreign::Foreign;
-use pulse::Pulse;
+use keep_alive::KeepAlive;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,7 +54,7 @@ pub struct Connection {
     pub(super) subs: Foreign,
     /// `route`, `gateway` or `leafnode`. Log lines call its id `rid`, `gid` or `lid`.
     link: &'static str,
-    pulse: Mutex<Pulse>,
+    keep_alive: Mutex<KeepAlive>,
 }
 
 /// The times and counters that monitoring shows of a [`Connection`].
@@ -106,12 +106,12 @@ impl Connection {
         let clock = ctx.hub.env.clock();
         let (start, start_wall_ns) = (clock.now(), clock.wall_ns());
         let subs = Foreign::new(ctx.hub.seed);
-        let pulse = Mutex::new(Rank::Client, Pulse::new(start));
-        Self { ctx, endpoint, peer, start, start_wall_ns, subs, link, pulse }
+        let keep_alive = Mutex::new(Rank::Client, KeepAlive::new(start));
+        Self { ctx, endpoint, peer, start, start_wall_ns, subs, link, keep_alive }
     }
 
-    pub(super) fn pulse(&self) -> Guard<'_, Pulse> {
-        self.pulse.lock()
+    pub(super) fn keep_alive(&self) -> Guard<'_, KeepAlive> {
+        self.keep_alive.lock()
     }
 
     /// Applies a listener's `write_deadline` and `write_timeout`, also to outbound connections.
@@ -138,8 +138,8 @@ impl Connection {
     pub(super) fn activity(&self) -> Activity {
         let now = self.ctx.hub.env.clock().now();
         let (rtt, last_in) = {
-            let pulse = self.pulse();
-            (pulse.rtt, pulse.last_in)
+            let keep_alive = self.keep_alive();
+            (keep_alive.rtt, keep_alive.last_in)
         };
         let stats = &self.endpoint.stats;
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

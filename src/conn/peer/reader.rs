@@ -2,7 +2,7 @@
 
 use super::Connection;
 use super::foreign::Named;
-use super::pulse::ReadProgress;
+use super::keep_alive::ReadProgress;
 use crate::base::Mono;
 use crate::base::disk::{DiskUse, OVERDUE};
 use crate::base::limits::{
@@ -286,10 +286,10 @@ impl Read<'_> {
     fn process<D: Dialect>(mut self, dialect: &mut D) -> Done<TurnEnd> {
         let (connection, data, rules) = (self.connection, self.data, dialect.begin());
         let throttle = {
-            let mut pulse = connection.pulse();
-            (pulse.last_in, pulse.is_handling) = (self.now, true);
-            self.source.sent_after = pulse.sent_after;
-            pulse.throttle.clone()
+            let mut keep_alive = connection.keep_alive();
+            (keep_alive.last_in, keep_alive.is_handling) = (self.now, true);
+            self.source.sent_after = keep_alive.sent_after;
+            keep_alive.throttle.clone()
         };
         let mut pause = None;
         let may_pause = self.source.from.is_leaf_link();
@@ -360,7 +360,7 @@ impl Read<'_> {
         }
         self.flush();
         self.batch.end_read();
-        connection.pulse().is_handling = false;
+        connection.keep_alive().is_handling = false;
         self.source.progress.bytes = self.source.progress.bytes.saturating_add(self.at);
         if yields && !self.source.from.is_leaf_link() {
             self.source.progress.report(connection);
@@ -498,7 +498,7 @@ impl Read<'_> {
     pub(in crate::conn) fn take_pong(&mut self, answered: impl FnOnce()) {
         self.flush();
         answered();
-        self.source.sent_after = self.connection.pulse().sent_after;
+        self.source.sent_after = self.connection.keep_alive().sent_after;
     }
 
     /// Refuses an operation that the dialect does not have.

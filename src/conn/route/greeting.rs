@@ -18,7 +18,7 @@ use crate::config::cluster::RoutePermissions;
 use crate::config::url::Url;
 use crate::conn::compression::{self, Mode};
 use crate::conn::input::Input;
-use crate::conn::peer::pulse::Pulsing;
+use crate::conn::peer::keep_alive::KeptAlive;
 use crate::conn::route::registry::Added;
 use crate::conn::trace;
 use crate::wire::server_info::{ServerInfo, Subjects, line};
@@ -86,7 +86,7 @@ impl Route {
     pub fn follow_compression(&self) {
         let agreed = self.ctl().compression;
         if let Some(agreed) = agreed {
-            let (settings, rtt) = (self.ctx.settings.load_full(), self.pulse().rtt);
+            let (settings, rtt) = (self.ctx.settings.load_full(), self.keep_alive().rtt);
             let options = &settings.options.cluster.compression;
             let now = Mode::of(&self.endpoint, agreed);
             compression::reload(&self.endpoint, now, options, rtt);

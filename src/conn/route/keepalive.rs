@@ -4,7 +4,7 @@ use super::Route;
 use crate::broker::CloseReason;
 use crate::config::cluster::CompressionOptions;
 use crate::conn::compression;
-use crate::conn::peer::pulse::{Pulsing, watch};
+use crate::conn::peer::keep_alive::{KeptAlive, watch};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl Route {
     }
 }
 
-impl Pulsing for Route {
+impl KeptAlive for Route {
     fn ping_settings(&self) -> (Duration, i64) {
         let options = &self.ctx.settings.load().options;
         let interval = match options.cluster.ping_interval {

@@ -50,7 +50,7 @@ use crate::broker::endpoint::Owner;
 use crate::broker::{Account, CloseReason, Endpoint, Subscription};
 use crate::config::listener::ListenerKind;
 use crate::config::url::Url;
-use crate::conn::peer::pulse::Pulsing;
+use crate::conn::peer::keep_alive::KeptAlive;
 use crate::model::ClientInfo;
 use crate::wire::server_info::ServerInfo;
 use std::net::SocketAddr;
@@ -188,7 +188,7 @@ impl Owner for Route {
     }
 
     fn ping_since(&self, time: Mono) {
-        Pulsing::ping_since(self, time);
+        KeptAlive::ping_since(self, time);
     }
 
     fn slow_consumer(&self) {}

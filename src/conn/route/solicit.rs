@@ -155,7 +155,7 @@ impl Route {
     /// both sides solicit the same pool index at once, and leaves some accounts without a route.
     fn collided(&self, reason: CloseReason) -> bool {
         use CloseReason::{ClientClosed, ReadError, WriteError};
-        let unanswered = self.pulse().rtt.is_zero();
+        let unanswered = self.keep_alive().rtt.is_zero();
         let remote = self.ctl().remote.clone().zip(self.ctx.routes.as_ref());
         unanswered
             && matches!(reason, ClientClosed | ReadError | WriteError)

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 /// Something that is kept only for what its drop does.
 pub type Guard = Arc<dyn std::fmt::Debug + Send + Sync>;
 
-/// A term of a group that this server ends by a leadership transfer. The leadership transfer waits briefly for the
+/// A term of a group that this server ends by a leadership transfer. The transfer waits briefly for the
 /// requests that hold this.
 #[derive(Debug)]
 pub struct TransferredTerm {

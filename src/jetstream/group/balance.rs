@@ -51,7 +51,7 @@ struct Offer {
 #[derive(Debug)]
 pub struct Balance {
     has_gateways: bool,
-    /// See [`Pulse::leads`](crate::jetstream::plan::pulses::Pulse::leads).
+    /// See [`Pulse::leads`](crate::jetstream::plan::failure_detector::Pulse::leads).
     offered_room: Mutex<Option<[usize; 2]>>,
     /// The groups that it has taken lately, and until when they count.
     taken: Mutex<SortedMap<String, Mono>>,
@@ -90,14 +90,15 @@ impl Node {
             return Some("publishers behind gateways would notice a move".to_owned());
         }
         let (peers, cluster) = (self.peers(), self.ctx.cluster_name());
-        let heard = Vec::from_iter(self.pulses.lock().heard(self.ctx.hub.env.clock().now()));
+        let heard =
+            Vec::from_iter(self.failure_detector.lock().heard(self.ctx.hub.env.clock().now()));
         let others = peers.iter().filter(|(id, _)| *id != self.id && !heard.contains(id));
         let mut near = others.filter(|(_, it)| it.cluster == cluster && !it.offline);
         let (id, peer) = near.find(|(id, _)| !self.lacks_route(&peers, *id))?;
         let why = match (peer.jetstream, peers.is_ours(id)) {
             (false, _) => "has no JetStream, so its publishers would notice a move",
             (true, false) => "is upstream's, so its publishers would notice a move",
-            (true, true) => "sends no pulses: it is out of reach, or an earlier release",
+            (true, true) => "sends no failure_detector: it is out of reach, or an earlier release",
         };
         Some(format!("server {} {why}", peer.name))
     }
@@ -121,9 +122,9 @@ impl Balancer {
             led.retain(|group| group.led_term.load(Relaxed) != 0);
             let leads = KINDS.map(|kind| led.iter().filter(|group| group.kind == kind).count());
             let (better, is_steady, takers) = {
-                let pulses = node.pulses.lock();
-                let takers = Vec::from_iter(pulses.takers(now));
-                (pulses.better_connected(now), pulses.steady_for(now) >= STEADY, takers)
+                let detector = node.failure_detector.lock();
+                let takers = Vec::from_iter(detector.takers(now));
+                (detector.better_connected(now), detector.steady_for(now) >= STEADY, takers)
             };
             if std::mem::replace(&mut numbers, (leads, takers.clone())) != numbers {
                 changed = now;

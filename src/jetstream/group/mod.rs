@@ -19,7 +19,7 @@
 //! | `control.rs` | operations for the meta layer |
 //! | `leadership_transfer.rs` | a planned change of the leader |
 //! | `publish_pauses.rs` | publishers wait meanwhile |
-//! | `beats.rs` | one message to each server, for the heartbeats of all quiet groups |
+//! | `coalesced_heartbeats.rs` | one message to each server, for the heartbeats of all quiet groups |
 //! | `pulses.rs` | noticing that a leader's server is gone |
 //! | `balance.rs` | moving leaders off a cut link, and spreading them |
 //! | `owner.rs` | delivering events to the owner, in order |
@@ -55,7 +55,7 @@
 
 mod actions;
 mod balance;
-mod beats;
+mod coalesced_heartbeats;
 mod control;
 mod driver;
 mod durability;
@@ -85,7 +85,7 @@ mod status;
 mod write_batcher;
 
 pub use balance::Balancer;
-pub use beats::Beats;
+pub use coalesced_heartbeats::CoalescedHeartbeats;
 pub(in crate::jetstream) use driver::Replicated;
 pub use driver::{Deferred, Driver, Role};
 pub(in crate::jetstream) use invariants::checked;
@@ -299,7 +299,7 @@ impl Group {
             None => {}
         }
         core.note_absent_since(node.groups.absent_since(&setup.name, now));
-        if core.is_doubtful() {
+        if core.may_have_lost_entries() {
             opened.log.doubt(core.forgot_term())?;
         }
         if setup.preferred == Some(core.id()) && core.term() == 0 {

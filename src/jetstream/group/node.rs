@@ -12,10 +12,10 @@ use crate::jetstream::common::pause_notices::PauseNotices;
 use crate::jetstream::context::Context;
 use crate::jetstream::events;
 use crate::jetstream::plan::desired::Stamp;
+use crate::jetstream::plan::failure_detector::FailureDetector;
 use crate::jetstream::plan::meta_state::MetaState;
 use crate::jetstream::plan::migration;
 use crate::jetstream::plan::peers::{Peer, Peers};
-use crate::jetstream::plan::pulses::Pulses;
 use crate::model::Time;
 use crate::raft::wire::PeerId;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +41,7 @@ pub struct Node {
     pub(super) read_rounds: Rounds,
     /// The holds on this server.
     pub pause_notices: Arc<PauseNotices>,
-    pub(super) pulses: Mutex<Pulses>,
+    pub(super) failure_detector: Mutex<FailureDetector>,
     /// Its part in balancing leaders.
     pub balance: Balance,
     /// What this server does as the leader of migrating groups, by their names.
@@ -72,7 +72,7 @@ impl Node {
             requester: Requester::new(&ctx.hub, Hears::Servers),
             read_rounds: Rounds::default(),
             pause_notices,
-            pulses: Mutex::new(Rank::Leaf, Pulses::default()),
+            failure_detector: Mutex::new(Rank::Leaf, FailureDetector::default()),
             balance: Balance::new(has_gateways),
             migrations: Mutex::new(Rank::Leaf, SortedMap::new()),
             peers: Mutex::new(Rank::Leaf, Arc::new(Peers::new(own))),

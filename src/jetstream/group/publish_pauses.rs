@@ -26,13 +26,13 @@ impl Node {
 
     /// Returns the number of recipients.
     fn notify(&self, notice: &Notice, reply: &[u8]) -> usize {
-        let (notified_servers, notice) = (self.notified_servers(), json::compact(notice));
+        let (servers, notice) = (self.notified_servers(), json::compact(notice));
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
-            notified_servers
+            servers
                 .iter()
                 .for_each(|id| self.post(posts, subject_of(*id).as_bytes(), reply, &notice));
         });
-        notified_servers.len()
+        servers.len()
     }
 
     /// Ends the pauses of a group, once all servers know the next leader's subscriptions.

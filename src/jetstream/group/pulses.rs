@@ -1,4 +1,4 @@
-//! Sends this server's pulse (`plan::pulses`), and tells the groups which servers are gone: those whose route has
+//! Sends this server's pulse (`plan::failure_detector`), and tells the groups which servers are gone: those whose route has
 //! closed, that have fallen silent, or whose disk has stalled.
 //!
 //! That only makes followers ask for pre-votes, so a leader that a majority still hears stays.
@@ -12,8 +12,8 @@ use crate::base::disk::DiskUse;
 use crate::base::{Mono, json};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service, service};
+use crate::jetstream::plan::failure_detector::{INTERVAL, Pulse};
 use crate::jetstream::plan::peers::Peers;
-use crate::jetstream::plan::pulses::{INTERVAL, Pulse};
 use crate::raft::core::Core;
 use crate::raft::wire::PeerId;
 use std::sync::Arc;
@@ -61,10 +61,12 @@ impl Pulser {
         let node = &self.0;
         let Some(account) = &node.ctx.system else { return };
         let full = node.is_disk_full();
-        let hears = node.pulses.lock().heard(now).map(|id| id.to_string()).collect();
+        let hears = node.failure_detector.lock().heard(now).map(|id| id.to_string()).collect();
         let leads = node.balance.offered_room().filter(|_| !full && !stalled);
         let (peers, cluster) = (node.peers(), node.ctx.cluster_name());
-        let silent = Vec::from_iter(node.pulses.lock().silent(now).filter_map(|id| peers.name(id)));
+        let silent = Vec::from_iter(
+            node.failure_detector.lock().silent(now).filter_map(|id| peers.name(id)),
+        );
         let has_fault = full || stalled || !silent.is_empty();
         let pulse = Pulse { from: node.id.to_string(), full, stalled, hears, leads, silent };
         let payload = &json::compact(&pulse);
@@ -90,15 +92,15 @@ impl Pulser {
 
     fn replace_silent_leaders(&self, now: Mono) {
         let (node, timeout) = (&self.0, self.0.ctx.options.load().failover_timeout);
-        let silent = node.pulses.lock().listen(timeout);
+        let silent = node.failure_detector.lock().listen(timeout);
         for peer in silent {
             // On a route with a backlog, its pulses wait behind its entries.
             let heard = |group: &Arc<Group>| group.state_unless_busy()?.core.last_heard(peer);
             let silence = node.groups.all().iter().filter_map(heard).max().map(|at| now.since(at));
             match silence.filter(|silence| *silence < timeout - INTERVAL) {
-                Some(silence) => node.pulses.lock().excuse(peer, silence + INTERVAL),
+                Some(silence) => node.failure_detector.lock().excuse(peer, silence + INTERVAL),
                 None => {
-                    node.pulses.lock().note_silent(now, peer);
+                    node.failure_detector.lock().note_silent(now, peer);
                     node.lose(peer);
                     // Direct gets go to a queue group.
                     if let Some((system, name)) =
@@ -130,13 +132,13 @@ impl Service for Pulser {
                 node.replace_leader(from, |it| it.disk_use == DiskUse::Usual && !it.is_stalled());
             }
             if peer.cluster == **node.ctx.hub.cluster.load() {
-                node.pulses.lock().record(now, node.id, from, pulse);
+                node.failure_detector.lock().record(now, node.id, from, pulse);
                 continue;
             }
             if let Some(system) = node.ctx.system.as_ref().filter(|_| !pulse.silent.is_empty()) {
                 system.sublist.leave_silent_gateway(&peer.cluster, &pulse.silent);
             }
-            node.pulses.lock().record_afar(now, from, pulse);
+            node.failure_detector.lock().record_afar(now, from, pulse);
         }
     }
 }
@@ -163,7 +165,7 @@ impl Node {
 
     /// The other servers whose disks have no room for messages.
     pub(in crate::jetstream) fn full_disks(&self) -> Vec<PeerId> {
-        self.pulses.lock().full(self.ctx.hub.env.clock().now()).collect()
+        self.failure_detector.lock().full(self.ctx.hub.env.clock().now()).collect()
     }
 
     /// Whether this server's has none.
@@ -172,7 +174,7 @@ impl Node {
     }
 
     fn lose(&self, peer: PeerId) {
-        self.pulses.lock().lose(self.ctx.hub.env.clock().now(), peer);
+        self.failure_detector.lock().lose(self.ctx.hub.env.clock().now(), peer);
         self.replace_leader(peer, |_| true);
     }
 

@@ -44,7 +44,7 @@ pub struct Status {
     /// Whether it is current, but for what was committed just now.
     pub is_healthy: bool,
     /// Whether its log may lack entries that it once had.
-    pub is_doubtful: bool,
+    pub may_have_lost_entries: bool,
     /// Whether `leader` has handed over to it, and leads no more.
     pub is_successor: bool,
     /// Whether a quorum has been heard from recently.
@@ -152,7 +152,7 @@ impl Group {
             is_leader: core.is_leader(),
             is_current: core.is_current(now),
             is_healthy: core.is_healthy(now),
-            is_doubtful: core.is_doubtful(),
+            may_have_lost_entries: core.may_have_lost_entries(),
             is_successor: core.is_successor(),
             has_quorum: core.has_quorum(now),
             term: core.term(),

@@ -9,7 +9,7 @@
 use super::Cluster;
 use crate::base::sorted::SortedMap;
 use crate::jetstream::plan::assignment::StreamAssignment;
-use crate::jetstream::plan::pulses::INTERVAL;
+use crate::jetstream::plan::failure_detector::INTERVAL;
 use crate::model::StorageType;
 use crate::raft::wire::PeerId;
 use std::sync::Arc;

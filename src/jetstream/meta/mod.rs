@@ -41,7 +41,9 @@ use crate::jetstream::common::subjects::{
 };
 use crate::jetstream::context::Context;
 use crate::jetstream::group::node::ASK_STATSZ;
-use crate::jetstream::group::{Balancer, Beats, Group, GroupSetup, Node, Owner, Pulser};
+use crate::jetstream::group::{
+    Balancer, CoalescedHeartbeats, Group, GroupSetup, Node, Owner, Pulser,
+};
 use crate::jetstream::plan::peers::Peer;
 use crate::jetstream::plan::table::Change;
 use crate::model::StorageType;
@@ -151,7 +153,7 @@ impl Cluster {
         self.load_names();
         let status = group.status();
         let replayed = group.last_change();
-        self.node.meta.lock().begin(replayed, status.is_doubtful);
+        self.node.meta.lock().begin(replayed, status.may_have_lost_entries);
         // A leader's snapshot may replace these entries before they are applied.
         for entry in group.entries() {
             let items = entry.entries().filter(|item| item.kind == EntryKind::Normal);
@@ -159,7 +161,8 @@ impl Cluster {
             self.node.meta.lock().earlier.extend(created);
         }
         // A meta log that was at rest is whole after a power cut, but the assets' folders need not be.
-        let may_have_lost = status.is_doubtful || self.node.shared_logs().follows_power_cut();
+        let may_have_lost =
+            status.may_have_lost_entries || self.node.shared_logs().follows_power_cut();
         let has_run = self.assets.open_history();
         self.node.meta.lock().may_lack_identities = has_run && may_have_lost;
         let is_new = status.term == 0;
@@ -193,7 +196,7 @@ impl Cluster {
     /// Runs migrations and upkeep, forever.
     pub async fn run(self: Arc<Self>) {
         self.ctx.tasks.spawn_abortable(self.node.shared_logs().clone().run());
-        self.ctx.tasks.spawn_abortable(Beats::run(self.node.clone()));
+        self.ctx.tasks.spawn_abortable(CoalescedHeartbeats::run(self.node.clone()));
         self.ctx.tasks.spawn_abortable(Pulser::run(self.node.clone()));
         self.ctx.tasks.spawn_abortable(Balancer::run(self.node.clone()));
         tokio::join!(

@@ -80,9 +80,9 @@ impl Unapplied {
 
 impl MetaState {
     /// Begins with a log whose last change is at `index`.
-    pub fn begin(&mut self, index: u64, is_doubtful: bool) {
+    pub fn begin(&mut self, index: u64, may_have_lost_entries: bool) {
         self.is_blank = index == 0;
-        if !self.is_blank && !is_doubtful {
+        if !self.is_blank && !may_have_lost_entries {
             self.lifecycle.enter(Lifecycle::Replaying { until: index });
         }
     }

@@ -21,7 +21,7 @@
 //! | [`peers`] | known servers, with their limits and usage |
 //! | [`placement`] | which servers get a stream |
 //! | [`planner`] | the inputs of the meta leader's decisions |
-//! | [`pulses`] | which servers are alive, and reach each other |
+//! | [`failure_detector`] | which servers are alive, and reach each other |
 //! | [`reconcile`] | the meta leader's part in a move or scaling |
 //! | [`stream_config`] | defaults and checks of a stream's configuration |
 //! | [`table`] | the table of all assignments |
@@ -36,6 +36,7 @@ pub mod consumer_config;
 pub mod deletion;
 pub mod desired;
 pub mod extensions;
+pub mod failure_detector;
 pub mod identity;
 pub mod inbox_consumers;
 pub mod legacy;
@@ -48,7 +49,6 @@ pub mod offline;
 pub mod peers;
 pub mod placement;
 pub mod planner;
-pub mod pulses;
 pub mod reconcile;
 pub mod stream_config;
 pub mod table;

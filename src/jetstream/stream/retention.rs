@@ -78,7 +78,7 @@ fn defers_from(stream: &Stream, seq: u64) -> bool {
 /// those may need the messages. Returns whether it did.
 fn awaits_consumers(stream: &Stream) -> bool {
     let lacks = |replica: &Arc<Replica>| lacks_consumers(stream, replica);
-    // A doubt about the table ends with a sweep of its own.
+    // A table that may be stale gets a sweep of its own once it is current.
     uninformed_replica(stream).is_some()
         || stream.replica().filter(lacks).inspect(Replica::enforce_retention_soon).is_some()
 }

@@ -425,7 +425,7 @@ impl Core {
 
     /// Whether its log may lack entries that it acknowledged. If a member starts that way, the
     /// driver must save it: a log that is partly filled again no longer shows the loss.
-    pub fn is_doubtful(&self) -> bool {
+    pub fn may_have_lost_entries(&self) -> bool {
         self.doubtful
     }
 

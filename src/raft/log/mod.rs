@@ -304,7 +304,8 @@ impl Log {
         };
         check_members(&saved)?;
         let last = saved.terms.last().index;
-        saved.doubtful = lost || is_doubtful(before.as_ref(), options, last, &mut findings);
+        saved.doubtful =
+            lost || may_have_lost_entries(before.as_ref(), options, last, &mut findings);
         saved.forgot_term = before.as_ref().is_some_and(|before| before.forgot_term);
         log.trust = Trust {
             running: true,
@@ -663,7 +664,7 @@ fn check_members(saved: &Saved) -> Result<(), LogError> {
 
 /// Whether a log that ends at `last` may lack acked entries. `before` is the content of `trust.idx`
 /// at startup.
-fn is_doubtful(
+fn may_have_lost_entries(
     before: Option<&Trust>,
     options: &Options,
     last: u64,

@@ -27,7 +27,7 @@ impl Recovered {
     pub fn set_log(&mut self, status: &Status, seq: u64) {
         self.seq = self.seq.or((status.last.1 > 0).then_some(seq));
         self.log_end = status.last;
-        self.doubtful_term = status.is_doubtful.then_some(status.term);
+        self.doubtful_term = status.may_have_lost_entries.then_some(status.term);
     }
 
     /// Notes where a leader's log ends. One that this member has elected after a power cut may have

@@ -104,7 +104,7 @@ impl Stream {
         let mut fit = true;
         let written = self.write(|turn| {
             // The leader has these messages, whatever the limits were here.
-            turn.doubt_limits();
+            turn.note_limits_may_be_stale();
             turn.set_limits(&turn.logged_limits());
             for part in parts {
                 fit = fit && turn.store_fetched(part)?;

@@ -55,8 +55,8 @@ impl Stream {
     }
 
     /// Notes that entries were skipped, which may have changed the limits.
-    pub(in crate::jetstream::stream) fn doubt_limits(self: &Arc<Self>) {
-        self.turn_outside_delivery(|turn| turn.doubt_limits());
+    pub(in crate::jetstream::stream) fn note_limits_may_be_stale(self: &Arc<Self>) {
+        self.turn_outside_delivery(|turn| turn.note_limits_may_be_stale());
     }
 
     /// Lets the leader of `term` lower limits, once the meta leader has confirmed its table.
@@ -94,7 +94,7 @@ impl Turn<'_> {
         } else if is_own_view == Some(true) {
             self.set_limits(&limits);
             self.expire(self.now_ns);
-        } else if self.doubts_limits()
+        } else if self.limits_may_be_stale()
             && limits != self.store.limits()
             && limits.leave_all(self.store)
         {
@@ -106,15 +106,15 @@ impl Turn<'_> {
     /// The limits that a new leader begins with.
     pub(super) fn logged_limits(&self) -> Limits {
         let limits = self.store.limits();
-        if self.doubts_limits() { limits.lifted() } else { limits }
+        if self.limits_may_be_stale() { limits.lifted() } else { limits }
     }
 
-    fn doubts_limits(&self) -> bool {
-        self.ingest.pipeline.as_ref().is_some_and(|pipeline| pipeline.doubts_limits)
+    fn limits_may_be_stale(&self) -> bool {
+        self.ingest.pipeline.as_ref().is_some_and(|pipeline| pipeline.limits_may_be_stale)
     }
 
-    pub(super) fn doubt_limits(&mut self) {
-        self.ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.doubts_limits = true);
+    pub(super) fn note_limits_may_be_stale(&mut self) {
+        self.ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.limits_may_be_stale = true);
         self.plan(Task::Expire, self.now_ns);
     }
 
@@ -126,7 +126,7 @@ impl Turn<'_> {
         };
         let (stream, wanted) = (self.stream, self.rules.limits);
         let now_ns = self.now_ns;
-        let is_unstamped = self.doubts_limits() && wanted != self.store.limits();
+        let is_unstamped = self.limits_may_be_stale() && wanted != self.store.limits();
         let Some(leading) = self.leading() else { return };
         let limits = match leading.table_age {
             TableAge::Current => wanted,
@@ -172,7 +172,7 @@ impl Turn<'_> {
 
     /// Takes on the limits of a committed message or tick that the store has not passed yet.
     pub(super) fn follow_limits(&mut self, message: &Message<'_>) {
-        self.ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.doubts_limits = false);
+        self.ingest.pipeline.iter_mut().for_each(|pipeline| pipeline.limits_may_be_stale = false);
         self.set_limits(&self.limits_of(message));
     }
 

@@ -78,7 +78,7 @@ pub struct Pipeline {
     /// The index of the snapshot that it was saved with, or 0.
     pub roster_snapshot: u64,
     /// Entries were skipped since the last stamp, so the store's limits may not be the log's.
-    pub doubts_limits: bool,
+    pub limits_may_be_stale: bool,
     /// The end of the last catch-up, until the store has durably reached it.
     pub final_state: Option<Arc<FinalState>>,
     pub plain_end: super::plain::PlainEnd,

@@ -24,7 +24,7 @@ impl Turn<'_> {
             .ingest
             .pipeline
             .as_ref()
-            .is_some_and(|pipeline| pipeline.open.is_none() && !pipeline.doubts_limits)
+            .is_some_and(|pipeline| pipeline.open.is_none() && !pipeline.limits_may_be_stale)
             && self.pending_final_state().is_none()
             && self.rules.republish.is_none()
             && !config.allow_msg_counter

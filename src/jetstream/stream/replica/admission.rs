@@ -108,7 +108,7 @@ impl Replica {
         let waiting_from = Some(state.last_seq.saturating_add(1));
         self.state.lock().admissions = Admissions { newest, waiting_from };
         if is_interest && self.lifecycle.is_replicated() {
-            self.doubt_table(roster.map_or(u64::MAX, |roster| roster.meta_index));
+            self.note_table_may_be_stale(roster.map_or(u64::MAX, |roster| roster.meta_index));
         }
         if is_interest && state.messages > 0 {
             // The last leader may have left a backlog, also that of the last consumer.

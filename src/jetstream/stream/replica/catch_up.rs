@@ -182,7 +182,7 @@ impl Replica {
         let goes_on = || self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled();
         let clock = stream.ctx.hub.env.clock();
         self.lifecycle.apply_for(group, Transition::BeginCatchUp);
-        self.doubt_messages();
+        self.request_comparison();
         self.update_direct_subscriptions();
         // Only another server can supply the messages, so this one must not lead.
         if !is_complete() && goes_on() {

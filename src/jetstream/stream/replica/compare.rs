@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// To be called when it begins to fetch messages, whose sender may have lost some.
-    pub(super) fn doubt_messages(self: &Arc<Self>) {
+    pub(super) fn request_comparison(self: &Arc<Self>) {
         let mut state = self.state.lock();
         (state.comparison.is_confirmed, state.comparison.is_copy) = (false, true);
         drop(state);

@@ -20,10 +20,10 @@ const TABLE_WAIT: Duration = Duration::from_millis(500);
 
 /// What a replica waits for before it drops a message.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct TableDoubt {
+pub(super) struct StaleTable {
     /// An index of the meta log. The meta leader's word will do, too: that log may have begun again.
     index: u64,
-    /// Numbers the doubts, so that an answer to an earlier one has no effect.
+    /// Counts the times that the table became stale, so that an answer to an earlier one has no effect.
     round: u64,
     /// The group's commit index before the last [`Replica::update_table`] under this leader, or 0.
     pub covers: u64,
@@ -31,23 +31,23 @@ pub(super) struct TableDoubt {
 
 impl Replica {
     /// Drops no message until the table has reached `index`, or is confirmed. A sweep follows.
-    pub(super) fn doubt_table(self: &Arc<Self>, index: u64) {
+    pub(super) fn note_table_may_be_stale(self: &Arc<Self>, index: u64) {
         let (Some(node), Some(group)) = (self.node(), self.group()) else { return };
-        let (was_in_doubt, round) = (self.may_miss_consumers(), {
-            let doubt = &mut self.state.lock().table_doubt;
-            (doubt.index, doubt.round) = (index, doubt.round + 1);
-            doubt.round
+        let (was_stale, round) = (self.may_miss_consumers(), {
+            let stale = &mut self.state.lock().stale_table;
+            (stale.index, stale.round) = (index, stale.round + 1);
+            stale.round
         });
-        if !was_in_doubt && node.has_applied(index) {
+        if !was_stale && node.has_applied(index) {
             return;
         }
         let replica = self.clone();
         self.ctx.tasks.spawn_blocking_task(async move {
-            let is_last = || replica.state.lock().table_doubt.round == round;
+            let is_last = || replica.state.lock().stale_table.round == round;
             let goes_on = || is_last() && replica.lifecycle.has(&group) && !node.has_applied(index);
             if node.await_current_table(&group, goes_on).await {
-                let doubt = &mut replica.state.lock().table_doubt;
-                doubt.index = if doubt.round == round { 0 } else { doubt.index };
+                let stale = &mut replica.state.lock().stale_table;
+                stale.index = if stale.round == round { 0 } else { stale.index };
             }
             if let Some(stream) = replica.stream.upgrade().filter(|_| is_last()) {
                 replica.run_now(Timer::Retention, &stream);
@@ -57,7 +57,7 @@ impl Replica {
 
     /// Whether the other replicas may have consumers that this server has not heard of.
     pub fn may_miss_consumers(&self) -> bool {
-        let index = self.state.lock().table_doubt.index;
+        let index = self.state.lock().stale_table.index;
         index > 0
             && self.lifecycle.is_replicated()
             && self.node().is_some_and(|node| !node.has_applied(index))
@@ -69,19 +69,19 @@ impl Replica {
         match group.leader() {
             Some(leader) if leader == node.id => false,
             Some(leader) => node.peers().get(leader).is_some() && !node.peers().is_ours(leader),
-            None => self.state.lock().table_doubt.covers > 0,
+            None => self.state.lock().stale_table.covers > 0,
         }
     }
 
-    /// As a follower, doubts the table if the store may have messages that upstream's leader has left to it.
-    pub(super) fn doubt_table_under_upstream(self: &Arc<Self>, stream: &Stream) {
+    /// As a follower, counts the table as stale if the store may have messages that upstream's leader has left to it.
+    pub(super) fn distrust_table_under_upstream(self: &Arc<Self>, stream: &Stream) {
         let leader = self.group().and_then(|group| group.leader());
         let is_other = |node: Arc<Node>| {
             leader.is_some_and(|leader| leader != node.id && !node.peers().is_ours(leader))
         };
         if retention::drops_unwanted(stream) && self.node().is_some_and(is_other) {
-            self.state.lock().table_doubt.covers = 0;
-            self.doubt_table(u64::MAX);
+            self.state.lock().stale_table.covers = 0;
+            self.note_table_may_be_stale(u64::MAX);
         }
     }
 
@@ -108,7 +108,7 @@ impl Replica {
     /// Whether a message of the entry `index`, on which its leader has not decided, has to wait for
     /// [`Replica::update_table`]. After a wait in vain, none does until the table has caught up.
     pub fn must_update_table(&self, index: u64) -> bool {
-        let covered = self.state.lock().table_doubt.covers;
+        let covered = self.state.lock().stale_table.covers;
         index > covered && (covered == 0 || !self.may_miss_consumers())
     }
 
@@ -122,9 +122,9 @@ impl Replica {
             let wait = if retention::has_size_limit(stream) { LOST_QUORUM } else { TABLE_WAIT };
             let goes_on = || index < u64::MAX && self.lifecycle.has(group);
             node.await_applied(index, wait, self.changes(), goes_on).await;
-            self.doubt_table(index);
+            self.note_table_may_be_stale(index);
         }
-        self.state.lock().table_doubt.covers = commit;
+        self.state.lock().stale_table.covers = commit;
     }
 
     /// Whether a consumer of this subject is assigned. It may not be open on this server yet.

@@ -247,8 +247,8 @@ impl Replica {
             stream.resume_final_state();
             self.scrub(stream);
             self.load_roster(stream, &group);
-            if group.status().is_doubtful && stream.state().last_seq > 0 {
-                self.state.lock().opened.doubt_end();
+            if group.status().may_have_lost_entries && stream.state().last_seq > 0 {
+                self.state.lock().opened.note_end_may_be_lost();
             }
         }
         // A follower of an idle stream has no change that would plan what is overdue.
@@ -269,7 +269,7 @@ impl Replica {
         stream.enforce_limits();
         self.state.lock().feeds.clear();
         self.delete_direct_consumers(stream);
-        self.doubt_table_under_upstream(stream);
+        self.distrust_table_under_upstream(stream);
         self.update_direct_subscriptions();
     }
 

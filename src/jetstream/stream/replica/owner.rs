@@ -47,7 +47,7 @@ impl Replicated for Replica {
     fn note_leader_at(&self, index: u64, has_elected: bool) {
         let mut state = self.state.lock();
         // The group may be a new one, whose indexes begin again.
-        state.table_doubt.covers = 0;
+        state.stale_table.covers = 0;
         state.opened.note_leader_at(index, has_elected);
     }
 
@@ -186,7 +186,7 @@ impl Replica {
         }
         // The snapshot that a replica starts with is its own, and no newer than its store.
         if last_old_index != Some(u64::MAX) && !self.state.lock().has_initial_state {
-            stream.doubt_limits();
+            stream.note_limits_may_be_stale();
         }
         stream.skip_rosters_until(snapshot.index);
         let had = stream.state().last_seq;
@@ -197,7 +197,7 @@ impl Replica {
             self.state.lock().opened.note_undated_after(had);
         }
         let is_done = self.follow_snapshot(stream, group, &wanted, snapshot.index).await;
-        self.doubt_table_under_upstream(stream);
+        self.distrust_table_under_upstream(stream);
         self.release_readers(stream);
         if is_done { ApplyResult::Done } else { ApplyResult::Stopped }
     }
@@ -253,7 +253,7 @@ impl Replica {
         self.note_old_end(stream);
     }
 
-    /// Lets consumers deliver if the end of the store is no longer in doubt. Blocks.
+    /// Lets consumers deliver once the store is known to have lost no messages at its end. Blocks.
     pub(super) fn release_readers(&self, stream: &Stream) {
         if self.settle_end(stream) {
             stream.wake_readers();

@@ -40,7 +40,7 @@ pub(super) struct Opened {
     /// order, and a later search could call a message new that was delivered as an old one.
     old_by_clock: u64,
     /// The log may have lost its end, and has not reached the store's last message again.
-    is_end_in_doubt: bool,
+    may_have_lost_end: bool,
 }
 
 impl Opened {
@@ -91,8 +91,8 @@ impl Opened {
     }
 
     /// Notes that the store may end with messages that all logs have lost.
-    pub fn doubt_end(&mut self) {
-        self.is_end_in_doubt = true;
+    pub fn note_end_may_be_lost(&mut self) {
+        self.may_have_lost_end = true;
     }
 }
 
@@ -101,19 +101,19 @@ impl Replica {
         self.state.lock().opened
     }
 
-    /// Ends the doubt about the store's end if the log has confirmed the messages, or has no old entries
+    /// Trusts the store's end again if the log has confirmed the messages, or has no old entries
     /// left. Returns whether it did.
     pub(super) fn settle_end(&self, stream: &Stream) -> bool {
         let opened = self.opened();
-        opened.is_end_in_doubt
+        opened.may_have_lost_end
             && (opened.last_old_seq().is_some() || stream.is_all_logged())
-            && std::mem::take(&mut self.state.lock().opened.is_end_in_doubt)
+            && std::mem::take(&mut self.state.lock().opened.may_have_lost_end)
     }
 
     /// Whether the store has messages that the old entries, all applied by now, have not confirmed.
     pub(super) fn has_unlogged_end(&self, stream: &Stream) -> bool {
         let opened = self.opened();
-        opened.is_end_in_doubt && !opened.needs_clock && !stream.is_all_logged()
+        opened.may_have_lost_end && !opened.needs_clock && !stream.is_all_logged()
     }
 
     /// Notes that the stream has all its old messages.
@@ -158,7 +158,7 @@ impl Stream {
     /// Whether consumers must wait, since the store may lack messages or have wrong ones.
     pub fn is_unreliable(&self) -> bool {
         let replica = self.replica.load();
-        replica.as_ref().is_some_and(|it| it.is_damaged() || it.opened().is_end_in_doubt)
+        replica.as_ref().is_some_and(|it| it.is_damaged() || it.opened().may_have_lost_end)
     }
 
     /// Whether the entry being applied is new for certain, although an old message had its sequence.

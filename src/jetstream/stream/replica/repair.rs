@@ -235,7 +235,7 @@ impl Repair<'_> {
         };
         if answered < members.len() && !gone.is_empty() {
             // A silent member must be able to prove the others wrong.
-            replica.doubt_messages();
+            replica.request_comparison();
         }
         let mut unexplained = gone.without(&all.removed);
         if !unexplained.is_empty() {
@@ -326,7 +326,7 @@ impl Repair<'_> {
         let leader = asked.0.filter(|leader| *leader != replica.ctx.peer_id()).ok_or(NO_LEADER)?;
         let (mut left, mut differing, mut removed) =
             (Gaps::of(1, stream.state().last_seq), vec![], vec![]);
-        replica.doubt_messages();
+        replica.request_comparison();
         while !left.is_empty() {
             let page =
                 replica.ask_page(self.group, (leader, self.wait), Wanted::Summary, &left).await;

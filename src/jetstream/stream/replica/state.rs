@@ -24,7 +24,7 @@ pub(super) struct State {
     pub has_initial_state: bool,
     pub opened: reopened::Opened,
     pub comparison: compare::Comparison,
-    pub table_doubt: known_consumers::TableDoubt,
+    pub stale_table: known_consumers::StaleTable,
     pub sweeps: admission::Sweeps,
     pub admissions: admission::Admissions,
     /// The catch-ups that it serves, by peer.

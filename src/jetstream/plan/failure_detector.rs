@@ -52,7 +52,7 @@ struct Heard {
 
 /// The last pulse of each other server, until it is lost.
 #[derive(Debug, Default)]
-pub struct Pulses {
+pub struct FailureDetector {
     near: SortedMap<PeerId, Heard>,
     /// Servers of other clusters only send pulses while they lead the meta group, or have a fault to report.
     afar: SortedMap<PeerId, Heard>,
@@ -62,7 +62,7 @@ pub struct Pulses {
     changed: Mono,
 }
 
-impl Pulses {
+impl FailureDetector {
     /// Takes the pulse of a server in the cluster of `own`.
     pub fn record(&mut self, now: Mono, own: PeerId, from: PeerId, pulse: Pulse) {
         let hears = |id: &PeerId| pulse.hears(id);
@@ -167,42 +167,43 @@ mod tests {
 
     #[test]
     fn silence_counts_only_while_this_server_listens() {
-        let ([own, other], mut pulses) = (["a", "b"].map(PeerId::of_server), Pulses::default());
-        pulses.record(Mono(0), own, other, pulse(&[own]));
-        let rounds = (0..).position(|_| pulses.listen(5 * INTERVAL) == [other]);
+        let ([own, other], mut detector) =
+            (["a", "b"].map(PeerId::of_server), FailureDetector::default());
+        detector.record(Mono(0), own, other, pulse(&[own]));
+        let rounds = (0..).position(|_| detector.listen(5 * INTERVAL) == [other]);
         assert_eq!(rounds, Some(5));
-        pulses.excuse(other, INTERVAL);
-        assert!(pulses.listen(5 * INTERVAL).is_empty());
+        detector.excuse(other, INTERVAL);
+        assert!(detector.listen(5 * INTERVAL).is_empty());
     }
 
     #[test]
     fn a_server_is_reported_while_nobody_hears_it() {
         let [own, middle, far] = ["a", "b", "c"].map(PeerId::of_server);
-        let (mut pulses, now) = (Pulses::default(), Mono(0));
-        pulses.record(now, own, far, pulse(&[own, middle]));
-        pulses.note_silent(now, far);
-        pulses.lose(now, far);
-        pulses.record(now, own, middle, pulse(&[own, far]));
-        assert_eq!(pulses.silent(now).count(), 0);
-        pulses.record(now, own, middle, pulse(&[own]));
-        assert_eq!(Vec::from_iter(pulses.silent(now)), [far]);
-        assert_eq!(pulses.silent(now.after(REPORTED_FOR)).count(), 0);
-        pulses.record(now, own, far, pulse(&[]));
-        assert_eq!(pulses.silent(now).count(), 0);
+        let (mut detector, now) = (FailureDetector::default(), Mono(0));
+        detector.record(now, own, far, pulse(&[own, middle]));
+        detector.note_silent(now, far);
+        detector.lose(now, far);
+        detector.record(now, own, middle, pulse(&[own, far]));
+        assert_eq!(detector.silent(now).count(), 0);
+        detector.record(now, own, middle, pulse(&[own]));
+        assert_eq!(Vec::from_iter(detector.silent(now)), [far]);
+        assert_eq!(detector.silent(now.after(REPORTED_FOR)).count(), 0);
+        detector.record(now, own, far, pulse(&[]));
+        assert_eq!(detector.silent(now).count(), 0);
     }
 
     #[test]
     fn a_cut_link_differs_from_a_dead_server() {
         let [own, middle, far] = ["a", "b", "c"].map(PeerId::of_server);
         for (is_cut, better) in [(true, vec![middle]), (false, vec![])] {
-            let (mut pulses, mut now) = (Pulses::default(), Mono(0));
+            let (mut detector, mut now) = (FailureDetector::default(), Mono(0));
             for round in 0..8 {
                 now = now.after(INTERVAL);
                 let hears = if is_cut || round < 3 { vec![own, far] } else { vec![own] };
-                pulses.record(now, own, middle, pulse(&hears));
-                assert!(round >= 4 || pulses.better_connected(now).is_empty());
+                detector.record(now, own, middle, pulse(&hears));
+                assert!(round >= 4 || detector.better_connected(now).is_empty());
             }
-            assert_eq!(pulses.better_connected(now), better);
+            assert_eq!(detector.better_connected(now), better);
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 /// The keep-alive state and round trip time of a connection.
 #[derive(Debug)]
-pub(in crate::conn) struct Pulse {
+pub(in crate::conn) struct KeepAlive {
     pub rtt: Duration,
     /// PINGs since the peer last showed that it reads.
     pings_out: i64,
@@ -32,7 +32,7 @@ pub(in crate::conn) struct Pulse {
     pub throttle: Option<Arc<Throttle>>,
 }
 
-impl Pulse {
+impl KeepAlive {
     pub(in crate::conn) fn new(now: Mono) -> Self {
         Self {
             rtt: Duration::ZERO,
@@ -73,7 +73,7 @@ impl ReadProgress {
         if now.since(self.since) < Self::INTERVAL {
             return;
         }
-        connection.pulse().pings_out = 0;
+        connection.keep_alive().pings_out = 0;
         if std::mem::replace(self, Self { bytes: 0, since: now }).bytes < Self::SLOW_BYTES {
             connection.send(PROGRESS);
         }
@@ -81,10 +81,12 @@ impl ReadProgress {
 
     /// Reports in place of a reader whose one step is long, such as a message with very many subscribers.
     fn report_long_step(connection: &Connection, now: Mono) {
-        let mut pulse = connection.pulse();
-        if pulse.is_handling && (Self::INTERVAL..Self::STUCK).contains(&now.since(pulse.last_in)) {
-            pulse.pings_out = 0;
-            drop(pulse);
+        let mut keep_alive = connection.keep_alive();
+        if keep_alive.is_handling
+            && (Self::INTERVAL..Self::STUCK).contains(&now.since(keep_alive.last_in))
+        {
+            keep_alive.pings_out = 0;
+            drop(keep_alive);
             connection.send(PROGRESS);
         }
     }
@@ -96,12 +98,12 @@ impl Connection {
         if !self.endpoint.kind.is_leaf_link() {
             self.endpoint.out.note_peer_reads();
         }
-        self.pulse().pings_out = 0;
+        self.keep_alive().pings_out = 0;
     }
 }
 
 /// A server connection that is kept alive by periodic PINGs.
-pub(in crate::conn) trait Pulsing:
+pub(in crate::conn) trait KeptAlive:
     Deref<Target = Connection> + Send + Sync + 'static
 {
     /// The interval between PINGs, and how many may stay unanswered.
@@ -120,9 +122,9 @@ pub(in crate::conn) trait Pulsing:
     fn send_ping(&self) {
         let (now, may_ping) = (self.ctx.hub.env.clock().now(), self.may_ping());
         {
-            let mut pulse = self.pulse();
-            pulse.pings_out += 1;
-            pulse.unanswered.extend(may_ping.then_some((now, None)));
+            let mut keep_alive = self.keep_alive();
+            keep_alive.pings_out += 1;
+            keep_alive.unanswered.extend(may_ping.then_some((now, None)));
         }
         if !may_ping {
             return;
@@ -133,16 +135,16 @@ pub(in crate::conn) trait Pulsing:
     /// Sends a PING that does not count towards a stale connection. The result completes with its PONG.
     fn request_pong(&self) -> oneshot::Receiver<()> {
         let (now, (waiter, pong)) = (self.ctx.hub.env.clock().now(), oneshot::channel());
-        self.pulse().unanswered.push_back((now, Some(waiter)));
+        self.keep_alive().unanswered.push_back((now, Some(waiter)));
         self.send(b"PING\r\n");
         pong
     }
 
     /// Sends such a PING, unless one was sent since `time`.
     fn ping_since(&self, time: Mono) {
-        let pulse = self.pulse();
-        let last = pulse.unanswered.back().map_or(pulse.sent_after, |(sent, _)| *sent);
-        drop(pulse);
+        let keep_alive = self.keep_alive();
+        let last = keep_alive.unanswered.back().map_or(keep_alive.sent_after, |(sent, _)| *sent);
+        drop(keep_alive);
         if last < time && self.may_ping() {
             drop(self.request_pong());
         }
@@ -151,12 +153,12 @@ pub(in crate::conn) trait Pulsing:
     /// Whether nothing has come since a PING whose PONG is overdue by `patience`. Sends a PING if none
     /// was sent after the last input.
     fn is_silent_for(&self, patience: Duration) -> bool {
-        let (now, pulse) = (self.ctx.hub.env.clock().now(), self.pulse());
-        let mut sent = pulse.unanswered.iter().map(|(sent, _)| *sent);
-        if let Some(sent) = sent.find(|sent| *sent >= pulse.last_in) {
-            return !pulse.is_handling && now.since(sent) >= patience + 2 * pulse.rtt;
+        let (now, keep_alive) = (self.ctx.hub.env.clock().now(), self.keep_alive());
+        let mut sent = keep_alive.unanswered.iter().map(|(sent, _)| *sent);
+        if let Some(sent) = sent.find(|sent| *sent >= keep_alive.last_in) {
+            return !keep_alive.is_handling && now.since(sent) >= patience + 2 * keep_alive.rtt;
         }
-        drop(pulse);
+        drop(keep_alive);
         drop(self.request_pong());
         false
     }
@@ -166,14 +168,14 @@ pub(in crate::conn) trait Pulsing:
         self.note_peer_reads();
         let now = self.ctx.hub.env.clock().now();
         let rtt = {
-            let mut pulse = self.pulse();
-            if let Some((sent, waiter)) = pulse.unanswered.pop_front() {
-                pulse.sent_after = pulse.sent_after.max(sent);
-                pulse.rtt = now.since(sent).max(Duration::from_nanos(1));
+            let mut keep_alive = self.keep_alive();
+            if let Some((sent, waiter)) = keep_alive.unanswered.pop_front() {
+                keep_alive.sent_after = keep_alive.sent_after.max(sent);
+                keep_alive.rtt = now.since(sent).max(Duration::from_nanos(1));
                 // The waiter may have given up.
                 waiter.into_iter().for_each(|waiter| _ = waiter.send(()));
             }
-            pulse.rtt
+            keep_alive.rtt
         };
         if let Some(options) = self.compression() {
             compression::follow_rtt(&self.endpoint, &options, rtt);
@@ -182,7 +184,7 @@ pub(in crate::conn) trait Pulsing:
 
     /// Sends a PING, or closes the connection if too many were not answered.
     fn check(&self) {
-        if self.pulse().pings_out < self.ping_settings().1 {
+        if self.keep_alive().pings_out < self.ping_settings().1 {
             return self.send_ping();
         }
         self.close_as_stale();
@@ -197,7 +199,7 @@ pub(in crate::conn) trait Pulsing:
 
 /// Starts a connection's PING task. With a `deadline`, the task first waits for it and calls
 /// `late`, which must close a connection that has not authenticated.
-pub(in crate::conn) fn watch<T: Pulsing>(
+pub(in crate::conn) fn watch<T: KeptAlive>(
     server: &Arc<T>,
     deadline: Option<Duration>,
     late: impl Fn(&T) + Send + 'static,

@@ -27,13 +27,13 @@ const GROUPS_MAX: usize = 512;
 
 /// The beats of this server.
 #[derive(Debug)]
-pub struct Beats {
+pub struct CoalescedHeartbeats {
     node: Arc<Node>,
     /// When each server last answered.
     answered: Mutex<SortedMap<PeerId, Mono>>,
 }
 
-impl Beats {
+impl CoalescedHeartbeats {
     /// Sends and answers beats, forever.
     pub async fn run(node: Arc<Node>) {
         let beats = Arc::new(Self { node, answered: Mutex::new(Rank::Leaf, SortedMap::new()) });
@@ -136,7 +136,7 @@ impl Beats {
     }
 }
 
-impl Service for Beats {
+impl Service for CoalescedHeartbeats {
     fn hears(&self) -> Hears {
         Hears::Servers
     }
