@@ -98,7 +98,7 @@ impl Node {
         let why = match (peer.jetstream, peers.is_ours(id)) {
             (false, _) => "has no JetStream, so its publishers would notice a move",
             (true, false) => "is upstream's, so its publishers would notice a move",
-            (true, true) => "sends no failure_detector: it is out of reach, or an earlier release",
+            (true, true) => "sends no pulses, so it is out of reach",
         };
         Some(format!("server {} {why}", peer.name))
     }

@@ -1,7 +1,7 @@
 //! Sends and answers the beats that stand in for the heartbeats of quiet groups.
 //!
-//! A group is only quiet while the servers of all its followers answer beats. So upstream's servers,
-//! earlier releases and servers behind route permissions get heartbeats. Nothing here waits for a busy
+//! A group is only quiet while the servers of all its followers answer beats. So upstream's servers
+//! and servers behind route permissions get heartbeats. Nothing here waits for a busy
 //! group, which would delay the beats of all others: it falls back to heartbeats, too.
 
 use super::input::Input;

@@ -63,7 +63,7 @@ impl Node {
         let leader = meta.leader()?;
         if leader != self.id {
             let peer = self.peers().get(leader)?;
-            if peer.stamps_messages {
+            if peer.is_ours {
                 let subject = String::from_utf8_lossy(META_INDEX);
                 let answer = self.request_all(&subject, b"").next(ANSWER_TIMEOUT).await?;
                 return text::parse_u64(&answer.payload);

@@ -14,7 +14,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(150);
 /// The capability bit of servers that follow `cluster_traffic`.
 const OWN_TRAFFIC: u64 = 4;
 
-/// The key in the metadata of a server that, as a stream's leader, stamps messages with their limits.
+/// The key in a server's metadata that tells this program from upstream's. As a stream's leader, such a server
+/// stamps messages with their limits.
 pub const STAMPS_KEY: &str = "_nats.stamps";
 /// The key in the metadata of a server that takes part in [deletions in two steps](super::deletion).
 pub const DELETIONS_KEY: &str = "_nats.deletions";
@@ -48,8 +49,8 @@ pub struct Peer {
     pub needs_system_traffic: bool,
     /// The extensions that it runs, separated by commas.
     pub extensions: String,
-    /// See [`STAMPS_KEY`].
-    pub stamps_messages: bool,
+    /// The server is this program, and not upstream's: it has the [`STAMPS_KEY`].
+    pub is_ours: bool,
     /// See [`DELETIONS_KEY`].
     pub confirms_deletions: bool,
 }
@@ -158,7 +159,7 @@ impl Peers {
             is_legacy: version.next().zip(version.next()).is_some_and(|version| version < (2, 15)),
             needs_system_traffic: server.jetstream && server.flags & OWN_TRAFFIC == 0,
             extensions: server.metadata.get(SERVER_KEY).cloned().unwrap_or_default(),
-            stamps_messages: server.metadata.contains_key(STAMPS_KEY),
+            is_ours: server.metadata.contains_key(STAMPS_KEY),
             confirms_deletions: server.metadata.contains_key(DELETIONS_KEY),
             id: server.id,
             cluster: server.cluster,
@@ -237,9 +238,9 @@ impl Peers {
         self.0.get(&id).map(|peer| peer.runs(&[name]))
     }
 
-    /// Whether a server is known to be one of ours: only those list extensions.
+    /// Whether a server is known to be this program, and not upstream's.
     pub fn is_ours(&self, id: PeerId) -> bool {
-        self.0.get(&id).is_some_and(|peer| !peer.extensions.is_empty())
+        self.0.get(&id).is_some_and(|peer| peer.is_ours)
     }
 
     /// The name of a server, if it is known.

@@ -38,7 +38,7 @@ impl Replica {
         let stream = consumer.stream.upgrade().and_then(|stream| stream.replica());
         let may_skip = term > 1
             && filters(&consumer.config()).next().is_some()
-            && !stream.is_some_and(|stream| stream.has_only_stamping_peers());
+            && !stream.is_some_and(|stream| stream.has_only_our_peers());
         if node.has_applied(logged) && !may_skip {
             return true;
         }

@@ -5,7 +5,7 @@
 //! last stamp. Between messages, a tick carries new limits, or the time up to which messages expire.
 //! Whether a message is refused is up to the leader alone, which goes by its table.
 //!
-//! Upstream's leaders, and ours before stamps, leave it to each follower's table and clock.
+//! Upstream's leaders leave it to each follower's table and clock.
 
 use super::timers::Task;
 use super::{Stream, Turn};
@@ -83,7 +83,7 @@ impl Turn<'_> {
         }
         // Timers also run before a stream has joined its group, and while it leaves that at a stop.
         let is_own_view = match self.stream.replica() {
-            Some(replica) if self.is_replicated() => replica.has_leader_without_stamps(),
+            Some(replica) if self.is_replicated() => replica.has_upstream_leader(),
             Some(replica) => (!replica.assignment().group.is_replicated()).then_some(true),
             None => (!self.stream.ctx.is_clustered()).then_some(true),
         };

@@ -102,7 +102,7 @@ impl Replica {
     /// Takes over from the last leader, before the first message of `term`. Blocks.
     pub(super) fn begin_admitting(self: &Arc<Self>, stream: &Arc<Stream>, term: u64) {
         // Upstream's servers let a consumer begin without asking.
-        let roster = stream.inherit_roster(term, self.has_only_stamping_peers());
+        let roster = stream.inherit_roster(term, self.has_only_our_peers());
         let newest = roster.and_then(|roster| roster.newest);
         let (state, is_interest) = (stream.state(), retention::drops_unwanted(stream));
         let waiting_from = Some(state.last_seq.saturating_add(1));
@@ -213,7 +213,7 @@ impl Replica {
         let is_interest = self.assignment().config.retention == RetentionPolicy::Interest;
         let is_settled = !is_interest || self.state.lock().admissions.waiting_from.is_none();
         self.leads() && !self.lifecycle.is_replicated() && is_settled
-            || self.has_leader_without_stamps() == Some(true)
+            || self.has_upstream_leader() == Some(true)
     }
 
     /// Waits until the consumers in this server's table have their place in the log, and this replica has

@@ -195,7 +195,7 @@ impl Replica {
         let group = self.group().filter(|group| group.leader().is_some() && self.has_peers());
         // A catch-up, a repair or an election ends with another call.
         let Some(group) = group.filter(|_| !self.is_catching_up()) else { return };
-        match self.has_leader_without_stamps() {
+        match self.has_upstream_leader() {
             Some(true) => return self.state.lock().comparison.unchecked_since = None,
             Some(false) => {}
             None => return self.set_timer(Timer::Comparison, SOON),
@@ -230,8 +230,7 @@ impl Replica {
         let (node, mut wait) = (self.node()?, ANSWER_WAIT.0);
         let request = json::compact(&DigestRequest::Tick(self.assignment().group.name.clone()));
         while self.is_comparing(group, round) && group.leader().is_some() {
-            let can_report =
-                |id: &PeerId| node.peers().get(*id).is_none_or(|it| it.stamps_messages);
+            let can_report = |id: &PeerId| node.peers().get(*id).is_none_or(|it| it.is_ours);
             let members = group.peers();
             let mut reports =
                 Reports::new(node.id, members.iter().copied().filter(can_report), members.len());

@@ -343,22 +343,25 @@ impl Replica {
         });
     }
 
-    /// Whether the group's leader leaves limits and expiry to its followers; `None` while nothing is
-    /// known of that server. Without a leader, nothing is removed.
-    pub(super) fn has_leader_without_stamps(&self) -> Option<bool> {
+    /// Whether the group's leader is upstream's, which leaves limits and expiry to its followers; `None` while
+    /// nothing is known of that server. Without a leader, nothing is removed.
+    pub(super) fn has_upstream_leader(&self) -> Option<bool> {
         let leader = self.group().and_then(|group| group.leader());
         let Some((node, leader)) = self.node().zip(leader).filter(|(node, id)| *id != node.id)
         else {
             return Some(false);
         };
-        node.peers().get(leader).map(|peer| !peer.stamps_messages)
+        node.peers().get(leader).map(|peer| !peer.is_ours)
     }
 
-    /// Whether all members are known to put limits and consumers into the log.
-    pub(in crate::jetstream) fn has_only_stamping_peers(&self) -> bool {
+    /// Whether all members are known to be ours, and so put limits and consumers into the log.
+    pub(in crate::jetstream) fn has_only_our_peers(&self) -> bool {
         let Some(node) = self.node() else { return false };
-        let stamps = |id| node.peers().get(id).is_some_and(|peer| peer.stamps_messages);
-        self.assignment().group.ids().into_iter().all(|id| id == node.id || stamps(id))
+        self.assignment()
+            .group
+            .ids()
+            .into_iter()
+            .all(|id| id == node.id || node.peers().is_ours(id))
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false

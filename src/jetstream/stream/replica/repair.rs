@@ -211,7 +211,7 @@ impl Repair<'_> {
             let peer = peers.get(member).filter(|_| Some(member) != leader);
             if peer.as_ref().is_some_and(|peer| peer.offline) || silent.contains(&member) {
                 continue;
-            } else if peer.is_some_and(|peer| !peer.stamps_messages) {
+            } else if peer.is_some_and(|peer| !peer.is_ours) {
                 answered += usize::from(now.since(self.led_at) >= ELECTED_WITHIN);
                 continue;
             }
