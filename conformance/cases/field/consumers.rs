@@ -4,7 +4,6 @@ use super::disk::{CIPHERS, Kind, put, ring};
 use nats_server::base::Rng;
 use nats_server::base::fs::{CrashFs, Fs};
 use nats_server::model::{AckPolicy, ConsumerConfig, FileConsumerInfo, StoreCompression, Time};
-use nats_server::store::consumer::ConsumerStore;
 use nats_server::store::file::consumer_store::{
     FileConsumerStore, OpenError, Place, remove_deleted, set_state_aside,
 };

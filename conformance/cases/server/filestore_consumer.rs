@@ -7,7 +7,6 @@ use nats_server::model::{
     AckPolicy, ConsumerConfig, ConsumerState, FileConsumerInfo, FileStreamInfo, Pending,
     SequencePair, StreamConfig, Time,
 };
-use nats_server::store::consumer::ConsumerStore;
 use nats_server::store::file::build::{self, Builder};
 use nats_server::store::file::consumer_store::{FileConsumerStore, Place};
 use nats_server::store::file::crypt::KeyRing;

@@ -7,7 +7,6 @@ use nats_server::base::{Clock, Env};
 use nats_server::model::{
     AckPolicy, ConsumerConfig, FileConsumerInfo, SimpleState, StreamConfig, Time,
 };
-use nats_server::store::consumer::ConsumerStore;
 use nats_server::store::file::consumer_store::{FileConsumerStore, Place};
 use nats_server::store::stream::{Filter, StreamStore};
 use nats_server::wire::subject;

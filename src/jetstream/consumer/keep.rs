@@ -6,7 +6,6 @@ use crate::jetstream::stream::Stream;
 use crate::model::{
     ConsumerConfig, ConsumerState, DeliverPolicy, FileConsumerInfo, SequencePair, StorageType,
 };
-use crate::store::consumer::ConsumerStore;
 use crate::store::file::consumer_store::{self, FileConsumerStore, Place};
 use crate::store::file::consumers::{self, ConsumerError};
 use crate::store::file::files::FileError;

@@ -15,7 +15,6 @@ use crate::base::lock::Guard;
 use crate::broker::posts::Mark;
 use crate::broker::{Posts, Work};
 use crate::jetstream::common::log::LaggingFiles;
-use crate::store::consumer::ConsumerStore;
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::file::consumer_syncs::{self, Owner as _};
 use crate::store::stream::StoreError;

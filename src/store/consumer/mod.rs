@@ -3,6 +3,3 @@
 pub mod changes;
 pub mod codec;
 pub mod core;
-mod store;
-
-pub use store::{ConsumerStore, MemoryConsumerStore};

@@ -32,8 +32,8 @@ use super::spelling;
 use crate::base::fs::{Fs, OpenMode};
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, Time};
 use crate::store::consumer::changes::Changes;
+use crate::store::consumer::codec;
 use crate::store::consumer::core::{ConsumerCore, validate};
-use crate::store::consumer::{ConsumerStore, codec};
 use crate::store::redo::{Redo, RedoLog, Write};
 use crate::store::stream::StoreError;
 use std::io::{self, ErrorKind};
@@ -639,14 +639,15 @@ impl FileConsumerStore {
     }
 }
 
-impl ConsumerStore for FileConsumerStore {
-    fn core(&self) -> Result<&ConsumerCore, StoreError> {
+impl FileConsumerStore {
+    /// The state, with the configuration that interprets it.
+    pub fn core(&self) -> Result<&ConsumerCore, StoreError> {
         self.core.as_ref().ok_or(StoreError::Closed)
     }
 
-    /// Marks the state as changed even if the change is refused, because it may still have removed
-    /// a redelivery count.
-    fn change(
+    /// Applies `transition` to the state. The state counts as changed even if that fails, because the
+    /// transition may still have removed a redelivery count.
+    pub fn change(
         &mut self,
         transition: &mut dyn FnMut(&mut ConsumerCore) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
@@ -655,12 +656,13 @@ impl ConsumerStore for FileConsumerStore {
         transition(core)
     }
 
-    fn has_state(&self) -> bool {
+    /// Whether the consumer has a state to continue from.
+    pub fn has_state(&self) -> bool {
         self.core.as_ref().is_some_and(|core| self.has_file || core.has_state())
     }
 
-    /// Writes and syncs the changed state. If that fails, the store stays open.
-    fn stop(&mut self) -> Result<(), StoreError> {
+    /// Writes and syncs the changed state, and closes the store. If that fails, the store stays open.
+    pub fn stop(&mut self) -> Result<(), StoreError> {
         if self.core.is_some() {
             self.flush()?;
         }
@@ -668,8 +670,9 @@ impl ConsumerStore for FileConsumerStore {
         Ok(())
     }
 
-    /// With a log, the folder is only moved out of the way. [`finish_deletion`] removes it.
-    fn delete(&mut self) -> Result<(), StoreError> {
+    /// Closes the store and deletes its data. With a log, the folder is only moved out of the way, and
+    /// [`finish_deletion`] removes it.
+    pub fn delete(&mut self) -> Result<(), StoreError> {
         (self.core, self.journal) = (None, None);
         // Until the log is synced, the moved folder shows that the consumer was not lost.
         if let Some(manifest) = self.manifest.take() {

@@ -10,7 +10,6 @@ use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::{Sort as _, SortedSet};
 use crate::base::tasks::{TaskScope, for_each_in_parallel};
-use crate::store::consumer::ConsumerStore;
 use crate::store::consumer::core::validate;
 use crate::store::redo::{Redo, SYNCS_MAX};
 use crate::store::stream::StoreError;

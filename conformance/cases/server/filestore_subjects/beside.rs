@@ -10,7 +10,6 @@ use nats_server::model::{
     ConsumerConfig, ConsumerState, ExternalStream, FileConsumerInfo, PersistMode, SequencePair,
     StreamConfig, StreamSource, Time,
 };
-use nats_server::store::consumer::ConsumerStore;
 use nats_server::store::file::consumer_store::{FileConsumerStore, Place};
 use nats_server::store::stream::{NewMessage, StoreError, StreamStore};
 use std::fs;
