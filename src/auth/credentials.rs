@@ -31,8 +31,9 @@ impl Credentials {
     /// # Errors
     /// If the file cannot be read, or a part is missing; the text is meant for the log.
     pub fn load(env: &Env, path: &str) -> Result<Self, String> {
-        let bytes = env.fs().read(Path::new(path)).map_err(|e| format!("open {path}: {e}"))?;
-        let text = String::from_utf8_lossy(&decode_file(bytes)).into_owned();
+        let bytes = env.fs().read(Path::new(path)).and_then(decode_file);
+        let bytes = bytes.map_err(|e| format!("open {path}: {e}"))?;
+        let text = String::from_utf8_lossy(&bytes);
         let (jwt, seed) =
             parts(&text).ok_or_else(|| format!("Credentials file malformed: {path}"))?;
         let known = Self::of_seed(seed).map_err(|e| format!("{path}: {e}"))?;

@@ -1,5 +1,7 @@
 //! Small functions that parse and format text. Go: `server/util.go`.
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use std::io::{self, BufRead, BufReader, Read};
 use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
@@ -211,21 +213,30 @@ pub fn quote(bytes: &[u8]) -> String {
     out
 }
 
-/// Converts a text file to UTF-8. Some editors write a byte-order mark, or save UTF-16, in which
-/// every other byte of ASCII text is zero.
-pub fn decode_file(bytes: Vec<u8>) -> Vec<u8> {
-    let (unit, from): (fn([u8; 2]) -> u16, _) = match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, text @ ..] => return text.to_vec(),
-        [0xff, 0xfe, ..] => (u16::from_le_bytes, 2),
-        [0xfe, 0xff, ..] => (u16::from_be_bytes, 2),
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => (u16::from_le_bytes, 0),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => (u16::from_be_bytes, 0),
-        _ => return bytes,
-    };
-    let (pairs, _) = bytes[from..].as_chunks();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let text = char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
-    text.collect::<String>().into_bytes()
+/// Reads text as UTF-8. Some editors and shells write a byte-order mark, or save UTF-16 behind one.
+///
+/// # Errors
+/// If the input cannot be read, or is UTF-16 without that mark.
+pub fn decoded<'a>(input: impl Read + 'a) -> io::Result<impl BufRead + 'a> {
+    let text = DecodeReaderBytesBuilder::new().strip_bom(true).utf8_passthru(true).build(input);
+    let mut text = BufReader::new(text);
+    // The decoder's first read ends after the three bytes in which it has looked for a mark.
+    match text.fill_buf()? {
+        [1..=0x7f, 0, 1..=0x7f, ..] | [0, 1..=0x7f, 0, ..] => {
+            Err(io::Error::other("the text is UTF-16 without a byte-order mark: save it as UTF-8"))
+        }
+        _ => Ok(text),
+    }
+}
+
+/// [`decoded`] for a whole file.
+///
+/// # Errors
+/// If it is UTF-16 without a byte-order mark.
+pub fn decode_file(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+    let mut text = Vec::with_capacity(bytes.len());
+    decoded(io::Cursor::new(bytes))?.read_to_end(&mut text)?;
+    Ok(text)
 }
 
 /// Letters, marks, numbers, punctuation and symbols are printable. `escape_debug` knows them, but
@@ -291,13 +302,14 @@ mod tests {
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             with(b"\xff\xfe", u16::to_le_bytes),
             with(b"\xfe\xff", u16::to_be_bytes),
-            with(b"", u16::to_le_bytes),
-            with(b"", u16::to_be_bytes),
         ] {
-            assert_eq!(decode_file(saved.clone()), text.as_bytes(), "{saved:?}");
+            assert_eq!(decode_file(saved.clone()).unwrap(), text.as_bytes(), "{saved:?}");
         }
-        for other in [&b""[..], b"a", b"a\0", b"a\0b", b"\xe9", b"\0\0\0\0"] {
-            assert_eq!(decode_file(other.to_vec()), other);
+        for unmarked in [with(b"", u16::to_le_bytes), with(b"", u16::to_be_bytes)] {
+            assert!(decode_file(unmarked).unwrap_err().to_string().contains("UTF-16"));
+        }
+        for other in [&b""[..], b"a", b"a\0", b"ab\0", b"\xe9", b"\0\0\0\0"] {
+            assert_eq!(decode_file(other.to_vec()).unwrap(), other);
         }
     }
 

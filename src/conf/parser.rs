@@ -351,7 +351,7 @@ fn is_quoted(text: &str) -> bool {
 }
 
 fn read(env: &Env, path: &str) -> Result<Vec<u8>, ConfError> {
-    env.fs().read(Path::new(path)).map(decode_file).map_err(|e| ConfError::File {
+    env.fs().read(Path::new(path)).and_then(decode_file).map_err(|e| ConfError::File {
         operation: if e.kind() == io::ErrorKind::IsADirectory { "read" } else { "open" },
         path: path.to_owned(),
         reason: path::reason(&e),

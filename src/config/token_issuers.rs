@@ -256,8 +256,9 @@ fn check_directions(rule: &Rule) -> Result<(), String> {
 
 /// Reads a `keys_file`. Blocks.
 pub(crate) fn read_keys(env: &Env, path: &str) -> Result<KeySet, String> {
-    let bytes = env.fs().read(Path::new(path)).map_err(|e| crate::base::fs::reason(&e));
-    bytes.and_then(|bytes| KeySet::parse(&decode_file(bytes))).map_err(|e| format!("{path}: {e}"))
+    let bytes = env.fs().read(Path::new(path)).and_then(decode_file);
+    let bytes = bytes.map_err(|e| crate::base::fs::reason(&e));
+    bytes.and_then(|bytes| KeySet::parse(&bytes)).map_err(|e| format!("{path}: {e}"))
 }
 
 impl Options {

@@ -32,8 +32,8 @@ pub(super) async fn run(env: &Env, args: &[String], input: impl Read) -> Result<
     options.validate().map_err(|e| e.to_string())?;
     let mut bytes = Vec::new();
     let read = input.take(JWT_MAX as u64).read_to_end(&mut bytes);
-    read.map_err(|e| format!("standard input: {e}"))?;
-    let text = String::from_utf8_lossy(&decode_file(bytes)).into_owned();
+    let text = read.and_then(|_| decode_file(bytes)).map_err(|e| format!("standard input: {e}"))?;
+    let text = String::from_utf8_lossy(&text).into_owned();
     let token = Token::parse(&text).ok_or(
         "standard input has no token: three parts with dots between them. Opaque tokens need an auth callout",
     )?;

@@ -1,7 +1,6 @@
-//! A lenient PEM parser. It accepts a byte-order mark, header lines, text between blocks, and
+//! A lenient PEM parser. It accepts header lines, text between blocks, and
 //! missing line breaks, which environment variables and folded YAML lose.
 
-use crate::base::text::decode_file;
 use data_encoding::{BASE64, Encoding};
 use std::sync::LazyLock;
 
@@ -33,9 +32,8 @@ impl Block {
 }
 
 /// Returns all complete blocks.
-pub(super) fn blocks(file: Vec<u8>) -> Vec<Block> {
-    let file = decode_file(file);
-    let text = String::from_utf8_lossy(&file);
+pub(super) fn blocks(file: &[u8]) -> Vec<Block> {
+    let text = String::from_utf8_lossy(file);
     let mut blocks = Vec::new();
     let mut rest = &*text;
     while let Some((_, begun)) = rest.split_once("-----BEGIN ") {
@@ -78,7 +76,7 @@ mod tests {
     use super::*;
 
     fn labels(file: &str) -> Vec<String> {
-        let blocks = blocks(file.as_bytes().to_vec());
+        let blocks = blocks(file.as_bytes());
         blocks.into_iter().map(|b| format!("{} {:?}", b.label, b.der)).collect()
     }
 

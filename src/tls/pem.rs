@@ -7,6 +7,7 @@ use super::blocks::{Block, blocks};
 use super::verify::Cert;
 use crate::base::Env;
 use crate::base::fs::reason;
+use crate::base::text::decode_file;
 use crate::wire::x509::{PeerCert, sha256_hex};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -22,14 +23,14 @@ pub(super) fn load_pair(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, String> {
     let (cert, key) = (read(env, cert_file)?, read(env, key_file)?);
-    let chain = parse_chain(cert)?;
+    let chain = parse_chain(&cert)?;
     let cert = PeerCert::parse(&chain[0]).map_err(|_| "x509: malformed certificate".to_owned())?;
     if let Ok(Err(short)) = Cert::parse(&chain[0]).map(|cert| cert.check_key_size()) {
         return Err(format!("tls: {short}"));
     }
     let key = provider
         .key_provider
-        .load_private_key(parse_key(key)?)
+        .load_private_key(parse_key(&key)?)
         .map_err(|_| "tls: failed to parse private key".to_owned())?;
     // Check this here, because rustls refuses certificates of X.509 v1.
     if key.public_key().is_some_and(|key| sha256_hex(&key) != cert.spki_sha256) {
@@ -44,12 +45,12 @@ pub(super) fn load_roots(
     ca_file: &str,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let bundle = read(env, ca_file).map_err(TlsError::File)?;
-    let roots = parse_roots(bundle);
+    let roots = parse_roots(&bundle);
     if roots.is_empty() { Err(TlsError::BadCa) } else { Ok(roots) }
 }
 
 /// All readable certificates of a bundle.
-pub(super) fn parse_roots(bundle: Vec<u8>) -> Vec<CertificateDer<'static>> {
+pub(super) fn parse_roots(bundle: &[u8]) -> Vec<CertificateDer<'static>> {
     let readable = |der: &CertificateDer<'_>| PeerCert::parse(der).is_ok();
     certificates(blocks(bundle)).filter(readable).collect()
 }
@@ -59,14 +60,14 @@ fn certificates(blocks: Vec<Block>) -> impl Iterator<Item = CertificateDer<'stat
 }
 
 fn read(env: &Env, path: &str) -> Result<Vec<u8>, String> {
-    env.fs().read(Path::new(path)).map_err(|e| {
+    env.fs().read(Path::new(path)).and_then(decode_file).map_err(|e| {
         let verb = if e.kind() == io::ErrorKind::IsADirectory { "read" } else { "open" };
         format!("{verb} {path}: {}", reason(&e))
     })
 }
 
-fn parse_chain(file: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, String> {
-    let binary = is_binary(&file);
+fn parse_chain(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let binary = is_binary(file);
     let blocks = blocks(file);
     Err(match blocks.as_slice() {
         [] => format!("tls: failed to find any PEM data in certificate input{binary}"),
@@ -86,8 +87,8 @@ fn parse_chain(file: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, String> {
     })
 }
 
-fn parse_key(file: Vec<u8>) -> Result<PrivateKeyDer<'static>, String> {
-    let binary = is_binary(&file);
+fn parse_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+    let binary = is_binary(file);
     let mut blocks = blocks(file);
     if let Some(at) = blocks.iter().position(Block::is_key) {
         let key = blocks.swap_remove(at);

@@ -189,7 +189,7 @@ fn read(env: &Env, name: &str) -> Vec<u8> {
 
 /// Whether the last PEM block lacks its end, as on a full disk. Loading skips such a block, as upstream does.
 fn is_cut_off(content: &[u8]) -> bool {
-    let text = decode_file(content.to_vec());
+    let text = decode_file(content.to_vec()).unwrap_or_default();
     let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let last = lines.rfind(|line| line.starts_with(b"-----"));
     last.is_some_and(|line| !line.starts_with(b"-----END ") || !line.ends_with(b"-----"))

@@ -34,7 +34,7 @@ pub(super) fn system_roots(env: &Env) -> Vec<CertificateDer<'static>> {
     let files = folders.split(':').filter_map(|folder| env.fs().read_dir(Path::new(folder)).ok());
     let singles = files.flatten().filter_map(|path| read(&path));
     let mut known = SortedSet::new();
-    let roots = bundle.into_iter().chain(singles).flat_map(parse_roots);
+    let roots = bundle.into_iter().chain(singles).flat_map(|file| parse_roots(&file));
     roots.filter(|root| known.insert(root.to_vec())).collect()
 }
 

@@ -6,7 +6,6 @@
 use crate::auth::nkey::{Kind, PublicKey, decode_base64url};
 use crate::base::json::{self, DecodeError, Decoder, Raw, SyntaxError};
 use crate::base::limits::JWT_MAX;
-use crate::base::text::decode_file;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Error};
 use std::time::Duration;
@@ -280,10 +279,9 @@ pub fn document(token: &str) -> Option<String> {
     String::from_utf8(decode_base64url(token.split('.').nth(1)?)?).ok()
 }
 
-/// The token in a file, without what `nsc` and editors put around it: lines of dashes, blanks, a
-/// byte-order mark.
-pub fn in_file(file: Vec<u8>) -> String {
-    let text = String::from_utf8_lossy(&decode_file(file)).into_owned();
+/// The token in a file, without what `nsc` and editors put around it: lines of dashes, and blanks.
+pub fn in_file(file: &[u8]) -> String {
+    let text = String::from_utf8_lossy(file);
     let is_token = |line: &&str| !line.is_empty() && !line.starts_with('-');
     match text.contains("-----") {
         true => text.lines().map(str::trim).find(is_token).unwrap_or_default().to_owned(),

@@ -5,6 +5,7 @@ use super::{
     TrustedOperator,
 };
 use crate::auth::claims;
+use crate::base::text::decode_file;
 use crate::conf::{Map, ValueKind};
 use crate::config::go::quote;
 use crate::config::keys::{self, Role};
@@ -52,7 +53,7 @@ pub(in crate::config) fn operators(
 }
 
 fn operator_jwt(name: &str, cx: &Cx<'_>) -> Result<TrustedOperator, String> {
-    let file = match cx.env.fs().read(Path::new(name)) {
+    let file = match cx.env.fs().read(Path::new(name)).and_then(decode_file) {
         Ok(file) => file,
         Err(_) if name.trim_start().starts_with("eyJ") => name.into(),
         Err(_) if keys::shown(name) != quote(name) => return Err("a seed is no JWT".to_owned()),
@@ -61,7 +62,7 @@ fn operator_jwt(name: &str, cx: &Cx<'_>) -> Result<TrustedOperator, String> {
         }
         Err(e) => return Err(format!("open {name}: {e}")),
     };
-    let jwt = claims::in_file(file);
+    let jwt = claims::in_file(&file);
     let claims = claims::decode(&jwt).map_err(|e| e.to_string())?;
     Ok(TrustedOperator { jwt, claims })
 }

@@ -94,7 +94,9 @@ impl Asker<'_> {
         let by_proxy = authorization.is_none();
         let request = Request { authorization, by_proxy, needs_tls: true, ..Request::get(url) };
         let parsed = match web::send(self.env, &request, &self.tls).await {
-            Ok(response) if response.is_ok() => parse(&decode_file(response.body)),
+            Ok(response) if response.is_ok() => {
+                decode_file(response.body).map_err(|e| e.to_string()).and_then(|body| parse(&body))
+            }
             Ok(response) => Err(response.status.to_string()),
             Err(e) => Err(e.to_string()),
         };
@@ -132,6 +134,7 @@ fn own_api_server(env: &Env) -> Result<Url, String> {
 
 /// The kubelet replaces this file, so each fetch reads it.
 fn read_bearer(env: &Env, path: &str) -> Result<Secret, String> {
-    let bytes = env.fs().read(Path::new(path)).map_err(|e| format!("{path}: {}", reason(&e)))?;
-    Ok(format!("Bearer {}", String::from_utf8_lossy(&decode_file(bytes)).trim()).into())
+    let bytes = env.fs().read(Path::new(path)).and_then(decode_file);
+    let bytes = bytes.map_err(|e| format!("{path}: {}", reason(&e)))?;
+    Ok(format!("Bearer {}", String::from_utf8_lossy(&bytes).trim()).into())
 }

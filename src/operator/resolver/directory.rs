@@ -9,6 +9,7 @@ use crate::base::Env;
 use crate::base::fs::reason;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::sorted::{SortedMap, SortedSet};
+use crate::base::text::decode_file;
 use crate::config::operator::DirResolver;
 use sha2::{Digest, Sha256};
 use std::io::ErrorKind;
@@ -326,7 +327,7 @@ fn after(env: &Env, ttl: Duration) -> i64 {
 }
 
 fn read_jwt(env: &Env, file: &Path) -> std::io::Result<String> {
-    env.fs().read(file).map(claims::in_file)
+    env.fs().read(file).and_then(decode_file).map(|text| claims::in_file(&text))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::FetchError;
 use crate::auth::claims;
 use crate::base::Env;
+use crate::base::text::decode_file;
 use crate::config::Url;
 use crate::tls::TlsOptions;
 use crate::web::{self, Request};
@@ -45,6 +46,6 @@ impl Web {
         if !response.is_ok() {
             return Err(failed(response.status.to_string()));
         }
-        Ok(claims::in_file(response.body))
+        Ok(claims::in_file(&decode_file(response.body).map_err(|e| failed(e.to_string()))?))
     }
 }

@@ -1,10 +1,11 @@
 //! `nats-server store load`.
 
 use super::objects::Objects;
-use super::{Args, Keys, SOUND, text, unwritable};
+use super::{Args, Keys, SOUND, unwritable};
 use crate::base::Env;
 use crate::base::fs::{DirLock, Sharing, reason};
 use crate::base::json::{self, Decoder};
+use crate::base::text::{decode_file, decoded};
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
 use crate::store::file::build::{BuildError, Builder, Message, Place};
 use crate::store::file::layout;
@@ -16,7 +17,7 @@ use data_encoding::BASE64;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::fmt;
-use std::io::{BufRead, Read, Write};
+use std::io::{BufRead, Write};
 use std::path::Path;
 
 /// Longest message as JSON, bytes: the largest record in base64, and room for the other fields.
@@ -166,10 +167,8 @@ fn decode(text: &[u8]) -> Result<StreamConfig, String> {
 fn config(env: &Env, args: &Args) -> Result<StreamConfig, String> {
     let file = args.value("stream").ok_or("which configuration? --stream CONFIG.json")?;
     let path = env.absolute(file).map_err(|e| format!("{file}: {e}"))?;
-    let content = env.fs().read(&path).map_err(|e| format!("{file}: {}", reason(&e)))?;
-    let (mut content, mut text) = (&content[..], Vec::new());
-    let read = text::utf8(&mut content).and_then(|mut content| content.read_to_end(&mut text));
-    read.map_err(|e| format!("{file}: {}", reason(&e)))?;
+    let text = env.fs().read(&path).and_then(decode_file);
+    let text = text.map_err(|e| format!("{file}: {}", reason(&e)))?;
     let config = decode(&text).map_err(|e| format!("{file}: {e}"))?;
     let name = config.name.as_bytes();
     if !subject::is_valid_literal_subject(name) || name.contains(&b'.') {
@@ -186,8 +185,9 @@ fn add_all(
     input: &mut dyn BufRead,
     note: &mut dyn FnMut(&Message<'_>),
 ) -> Result<Loaded, String> {
-    let input = text::utf8(input).map_err(|e| format!("standard input: {}", reason(&e)))?;
-    let (mut objects, mut loaded) = (Objects::new(input, OBJECT_LEN_MAX), Loaded::default());
+    let input = decoded(input).map_err(|e| format!("standard input: {}", reason(&e)))?;
+    let (mut objects, mut loaded) =
+        (Objects::new(Box::new(input), OBJECT_LEN_MAX), Loaded::default());
     while let Some((place, object)) = objects.next()? {
         let line: Line = serde_json::from_slice(object).map_err(|e| match e.is_eof() {
             true if object.len() > OBJECT_LEN_MAX => {

@@ -13,7 +13,6 @@ mod objects;
 mod report;
 #[cfg(test)]
 mod tests;
-mod text;
 #[cfg(test)]
 mod trouble_tests;
 
