@@ -4,7 +4,7 @@
 use crate::tidy::{report, sources};
 
 /// So many rows are older than this rule, and have no test. The number only goes down.
-const UNTESTED_ROWS: usize = 20;
+const UNTESTED_ROWS: usize = 9;
 
 fn read(name: &str) -> String {
     std::fs::read_to_string(nats_testkit::root().join(name)).expect(name)
