@@ -615,7 +615,9 @@ impl Turn<'_> {
         if self.leading().is_some_and(|leading| std::mem::take(&mut leading.is_tick_awaited)) {
             replica.respond_to_updates(self.stream);
         }
+        // Until it reaches the final state of a catch-up, the store lacks messages that it had at this tick.
         if let Some(token) = tick.digest_token().filter(|_| self.failed.is_none())
+            && self.pending_final_state().is_none()
             && let Some((digest, node)) = Digest::of(self.store).zip(replica.node())
             && let Some((to, report)) =
                 replica.report(self.stream, token, (digest, self.sends_acks()))

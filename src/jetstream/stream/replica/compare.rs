@@ -78,7 +78,7 @@ impl Comparison {
 pub(super) enum DigestRequest {
     /// Asks for a tick in the group of this name.
     Tick(String),
-    /// A follower of this group has found the leader to be wrong, which is to compare.
+    /// A follower of this group has found the leader's digest to be wrong. The leader then starts its own comparison.
     Doubt(String),
 }
 

@@ -133,7 +133,12 @@ impl Reports {
         let is_undisputed = |(_, it): &&(PeerId, Report)| {
             content(it).is_some() && confirmed().all(|(_, other)| content(other) == content(it))
         };
-        let sound = self.content_majority().or_else(|| confirmed().find(is_undisputed));
+        // Copies with other sequences have not won above, and must not win by the content that follows from those.
+        let has_own_sequences = |(_, it): &&(PeerId, Report)| sequences(it) == sequences(own);
+        let sound = self
+            .content_majority()
+            .filter(has_own_sequences)
+            .or_else(|| confirmed().find(is_undisputed));
         let is_sure = majority.is_some() || self.silent.is_empty();
         Some(match sound.and_then(|_| self.judge(content, sound)) {
             Some(outcome) => outcome,
@@ -242,6 +247,13 @@ mod tests {
             Some(Outcome::Settled { last_seq: 9, confirms: false })
         );
         assert_eq!(outcome(2, &found[..2]), None);
+    }
+
+    /// A catch-up ends with a later state than that of the tick, which lacks what was removed meanwhile.
+    #[test]
+    fn copies_that_are_ahead_by_removals_do_not_depose_their_leader() {
+        let found = [(21, Copied), (2, Copied), (2, Copied)];
+        assert_eq!(outcome(0, &found), Some(Outcome::LacksContent(9)));
     }
 
     #[test]
