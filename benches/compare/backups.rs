@@ -21,6 +21,8 @@ use crate::shapes::setup::{Feature, Setup};
 pub const EVERY: Duration = Duration::from_secs(2);
 /// The target, in a server's folder.
 pub const FOLDER: &str = "backups";
+/// The key that encrypts it.
+pub const KEY: &str = "a key";
 
 type Measure = fn(&Args) -> Result<String>;
 
@@ -116,8 +118,12 @@ fn large_stream(args: &Args) -> Result<String> {
         .args(["backup", "export"])
         .arg(&target)
         .arg(target.join("../out"))
-        .output();
-    exported.ok().filter(|it| it.status.success()).ok_or("the export has failed")?;
+        .env("NATS_BACKUP_KEY", KEY)
+        .output()
+        .map_err(|e| e.to_string())?;
+    if !exported.status.success() {
+        return Err(format!("the export has failed: {}", exported.stderr.escape_ascii()));
+    }
     let export = begun.elapsed();
     drop(server);
     Ok(format!(

@@ -60,8 +60,9 @@ impl Setup {
             _ => settings::cluster(ports, node),
         };
         let (url, every) = (folder.join(backups::FOLDER), backups::EVERY.as_secs());
+        let key = backups::KEY;
         let backup =
-            format!("backup {{ url: '{}', every: '{every}s', key: 'a key' }}", url.display());
+            format!("backup {{ url: '{}', every: '{every}s', key: '{key}' }}", url.display());
         let option = match self.feature {
             Feature::Backups => &backup,
             Feature::Encryption => "key: 'a key for measurements'",
