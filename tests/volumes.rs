@@ -117,3 +117,16 @@ fn a_disk_that_refuses_only_large_messages_counts_as_full() {
     client.api_ok("STREAM.PURGE.S", &Value::Null);
     eventually("it has room again", || server.get("/varz")["disk_full"].as_null());
 }
+
+#[test]
+fn a_disk_that_is_full_only_for_a_moment_is_logged() {
+    let Some((server, _)) = on_volume("--map-root-user", "mount -t tmpfs -o size=32m none store")
+    else {
+        return;
+    };
+    let mut client = with_streams(&server);
+    publish_until_refused(&mut client);
+    client.api_ok("STREAM.PURGE.S", &Value::Null);
+    eventually("the log says so", || server.log().contains("disk is full").then_some(()));
+    eventually("it has room again", || server.get("/varz")["disk_full"].as_null());
+}

@@ -36,8 +36,11 @@ impl Server {
                 _ => {}
             }
             self.0.env.clock().sleep(if is_full { LOOK_EVERY.1 } else { LOOK_EVERY.0 }).await;
-            let space = space.clone();
-            self.0.tasks.blocking(move || space.refresh()).await;
+            let refreshed = space.clone();
+            self.0.tasks.blocking(move || refreshed.refresh()).await;
+            if is_full {
+                space.forget_refusal();
+            }
             if self.options().jetstream.max_store < 0 {
                 self.raise_default_limit(&jetstream);
             }

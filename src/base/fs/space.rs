@@ -61,7 +61,7 @@ struct Shared {
     resizing: Mutex<()>,
     /// Bytes that are in a log, and may still have to be written to a stream.
     owed: AtomicU64,
-    /// The size of the last message that found no room, until there is room for it.
+    /// The size of the last message that found no room, until that is reported and there is room for it.
     refused: AtomicU64,
 }
 
@@ -176,14 +176,18 @@ impl Space {
         self.0.refused.store(bytes, Relaxed);
     }
 
-    /// Whether the last message that found no room would still find none. Smaller ones may.
+    /// Whether no message finds room, or one has been refused since [`Space::forget_refusal`] found room for it.
     pub fn is_full(&self) -> bool {
+        self.0.refused.load(Relaxed) > 0 || !self.admits(0)
+    }
+
+    /// Forgets the last refusal if its message would find room now. To be called once the refusal is reported,
+    /// since room can return at once: the shared log gives up its copies of messages.
+    pub fn forget_refusal(&self) {
         let refused = self.0.refused.load(Relaxed);
-        let has_room = self.admits(refused);
-        if has_room {
-            let _ = self.0.refused.compare_exchange(refused, 0, Relaxed, Relaxed);
+        if self.admits(refused) {
+            _ = self.0.refused.compare_exchange(refused, 0, Relaxed, Relaxed);
         }
-        !has_room
     }
 
     /// Whether a write that can wait should be made now.
