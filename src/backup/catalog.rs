@@ -141,7 +141,10 @@ impl Repository {
         let others = series.extract_if(.., |series| !self.opens(series)).count();
         let text = format!("{others} series of backups have another key, or none");
         match series.is_empty() && others > 0 {
-            true => Err(Error::Selection(format!("wrong or missing key: {text}"))),
+            true => Err(Error::Selection(format!(
+                "wrong or missing key: {text}. The key is `backup.key` in the configuration, or \
+                 NATS_BACKUP_KEY for a command without -c"
+            ))),
             false => Ok((series, (others > 0).then_some(text))),
         }
     }
@@ -181,10 +184,10 @@ impl Repository {
         }
         if by_name.is_empty() && chosen.resolvers.is_empty() && chosen.errors.is_empty() {
             return Err(Error::Selection(match Vec::from_iter(other_sites) {
-                sites if sites.is_empty() => match selection.at_ns {
-                    Some(_) => "no backup has these names and is as old as that time".into(),
-                    None => "no backup has these names".into(),
-                },
+                sites if sites.is_empty() => format!(
+                    "no backup has these names{}; `nats-server backup list` shows the names and times",
+                    selection.at_ns.map_or("", |_| " and is as old as that time")
+                ),
                 sites => format!("only the sites {sites:?} have such backups; name one"),
             }));
         }
