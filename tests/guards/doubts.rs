@@ -128,6 +128,11 @@ fn a_late_ack_of_a_lost_message_does_not_remove_its_successor() {
     fs::remove_dir_all(host.store().join("jetstream/.snap-staging")).unwrap();
     host.run();
     await_health(host, "");
+    // The health check passes once a stream with one replica is open, a moment before it subscribes.
+    eventually("the stream takes messages", || {
+        let subs = host.get("/subsz?subs=1")["subscriptions_list"].take();
+        subs.as_array()?.iter().any(|sub| sub["subject"] == "S").then_some(())
+    });
 
     let mut client = host.client("");
     let (inbox, sid) = client.inbox();
